@@ -88,7 +88,7 @@ def wants_to_restore(
         One request for each family, or an empty tuple if there is nothing to restore.
     """
     previous = dict(in_status)
-    given = {assigned.family: assigned for assigned in allocation.given}
+    given = {assigned.family: assigned for assigned in allocation.client_addresses}
     asks_for_addresses = any(want.within for want in request.wants)
     if asks_for_addresses or all(
         previous.get(family, assigned.range.start) == assigned.range.start

@@ -85,8 +85,8 @@ class ClaimStatuses:
             return
         for allocation in response.allocations:
             claim = claim_of_name(allocation.name)
-            # `waits` means that the addresses are only reserved for the claim, and no pod uses them.
-            if claim is not None and not allocation.waits and claim not in self._tasks:
+            # `is_idle` means that the addresses are only reserved for the claim, and no pod uses them.
+            if claim is not None and not allocation.is_idle and claim not in self._tasks:
                 pod = dict(allocation.labels).get("pod", "")
                 self._start_write(claim, ClaimStatus(pod, _addresses(allocation)), resumes=True)
 
@@ -133,7 +133,7 @@ class ClaimStatuses:
 def _addresses(allocation: Allocation) -> tuple[str, ...]:
     return tuple(
         f"{format_address(assigned.family, assigned.range.start)}/{assigned.prefix_length}"
-        for assigned in allocation.given
+        for assigned in allocation.client_addresses
     )
 
 

@@ -13,7 +13,7 @@ from cni.codes import CniError, Code
 from cni.fields import wrong
 from cni.ipam import Ipam
 from ring.address import Family, format_address
-from weaveipam.core.protocol.requests.allocation import Gateways, first_of_link
+from weaveipam.core.protocol.requests.allocation import Gateways, first_host_address
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, is_default
 
 
@@ -37,7 +37,7 @@ def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
     if ipam.gateway is not None and ipam.gateway[0] is given.family:
         gateway = ipam.gateway[1]
     if gateway is None and ipam.needs_gateways:
-        gateway = first_of_link(given.family, address, prefix_length)
+        gateway = first_host_address(given.family, address, prefix_length)
     return prefix_length, gateway
 
 
@@ -46,7 +46,7 @@ def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
     if ipam.needs_gateways or given.gateway is None:
         return False
     configured = ipam.link_settings(given.family, given.range.start)
-    is_first = given.gateway == first_of_link(given.family, given.range.start, given.prefix_length)
+    is_first = given.gateway == first_host_address(given.family, given.range.start, given.prefix_length)
     return is_first and configured is not None and configured[1] is None
 
 
@@ -56,7 +56,7 @@ def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable
 
     This matches the whereabouts and static plugins, which return no gateway in that case.
     """
-    names = {given.pool for given in allocation.given}
+    names = {given.pool for given in allocation.client_addresses}
     defaults = {
         (pool.name, part.family, part.gateway)
         for pool in pools
@@ -95,7 +95,7 @@ def _configured_gateways(ipam: Ipam) -> Iterator[tuple[Family, int]]:
     for span in ipam.spans:
         gateway = span.gateway
         if gateway is None and ipam.needs_gateways:
-            gateway = first_of_link(span.family, span.addresses.start, span.prefix_length)
+            gateway = first_host_address(span.family, span.addresses.start, span.prefix_length)
         if gateway is not None:
             yield span.family, gateway
 
@@ -107,7 +107,7 @@ def check_gateways(ipam: Ipam, allocation: Allocation) -> None:
     Raises:
         CniError: code 7; the message identifies the address.
     """
-    for assigned in allocation.given:
+    for assigned in allocation.client_addresses:
         # A pool only reserves its gateway, so that a router can request it. So a static IP can match it.
         if assigned.gateway == assigned.range.start:
             text = format_address(assigned.family, assigned.range.start)
@@ -116,7 +116,7 @@ def check_gateways(ipam: Ipam, allocation: Allocation) -> None:
             )
     if not ipam.needs_gateways:
         return
-    for assigned in allocation.given:
+    for assigned in allocation.client_addresses:
         prefix_length, gateway = link_settings(ipam, assigned)
         if gateway is None:
             raise CniError(

@@ -53,7 +53,7 @@ def sticky_address_lost(ifname: str, response: Allocated) -> Event:
     """Returns the warning for an interface whose sticky name previously had other addresses."""
     had, has = (
         ", ".join(format_range(assigned.family, assigned.range) for assigned in addresses)
-        for addresses in (response.lost, response.allocation.given)
+        for addresses in (response.lost, response.allocation.client_addresses)
     )
     return Event(
         "StickyAddressLost",

@@ -232,8 +232,8 @@ class Plugin:
             self._warn_pod(environment, pod, chosen_without_pod(environment.ifname), is_wrong)
 
         # This costs another request, so it is skipped unless a gateway may have to be left out.
-        if any(may_have_default_gateway(wanted.ipam, given) for given in allocation.given):
-            names = tuple({given.pool for given in allocation.given})
+        if any(may_have_default_gateway(wanted.ipam, given) for given in allocation.client_addresses):
+            names = tuple({given.pool for given in allocation.client_addresses})
             listing = _expect(PoolList, await self._ask(GetPools(only=names)))
             pools = (use.pool for use in listing.pools)
             allocation = without_default_gateways(wanted.ipam, allocation, pools)
@@ -408,7 +408,7 @@ class Plugin:
                 return True
             if actual.choice.sticky != assumed.choice.sticky or actual.claim != assumed.claim:
                 return True
-            if pools == [given.pool for given in allocation.given]:
+            if pools == [given.pool for given in allocation.client_addresses]:
                 return False
             if actual.choice != assumed.choice:
                 return True
@@ -436,7 +436,7 @@ class Plugin:
         response = await self._ask(request)
         if not isinstance(response, Allocated):
             return []
-        return [given.pool for given in response.allocation.given]
+        return [given.pool for given in response.allocation.client_addresses]
 
     # ADD: sticky addresses
 
@@ -508,7 +508,11 @@ class Plugin:
         allocation = _expect(LookupResult, response).allocation
         if allocation is None:
             raise CniError(Code.NOTHING_HELD, f"{key} holds no address", "run DEL and ADD again")
-        missing = [given for given in allocation.given if (given.family, given.range.start) not in previous]
+        missing = [
+            given
+            for given in allocation.client_addresses
+            if (given.family, given.range.start) not in previous
+        ]
         if missing:
             addresses = ", ".join(format_address(given.family, given.range.start) for given in missing)
             raise CniError(

@@ -158,7 +158,7 @@ def _by_address(allocations: Iterable[Allocation]) -> dict[Address, list[Allocat
     """Returns the allocations that containers currently use, by address. Each network has at most one."""
     found: dict[Address, list[Allocation]] = {}
     for allocation in allocations:
-        if not allocation.waits:
-            for assigned in allocation.given:
+        if not allocation.is_idle:
+            for assigned in allocation.client_addresses:
                 found.setdefault((assigned.family, assigned.range.start), []).append(allocation)
     return found

@@ -19,7 +19,7 @@ from cni.fields import Block, interface_of, subnet_of, wrong
 from cni.knownkeys import BOUNDED_RANGE, RANGE, reject_unknown_keys
 from ring.address import Family, Range, format_range, subtract
 from weaveipam.config.range_drafts import link_of
-from weaveipam.core.protocol.requests.allocation import first_of_link
+from weaveipam.core.protocol.requests.allocation import first_host_address
 
 RANGES_MAX = 64
 """The maximum number of ranges in a configuration, because each range costs the allocator time."""
@@ -208,7 +208,7 @@ def exclude_implicit_gateways(range_sets: tuple[RangeSet, ...]) -> tuple[RangeSe
 
 
 def _exclude_first_address(span: Span) -> Span:
-    first = first_of_link(span.family, span.addresses.start, span.prefix_length)
+    first = first_host_address(span.family, span.addresses.start, span.prefix_length)
     if span.gateway is not None or first is None:
         return span
     return replace(span, excluded=(*span.excluded, Range(first, first + 1)))

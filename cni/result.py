@@ -28,13 +28,15 @@ def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: All
     if network.version in ONE_OF_EACH_FAMILY:
         result.update(_format_by_family(ipam, routes, allocation))
     else:
-        result["ips"] = [_format_ip(network.version, ipam, assigned) for assigned in allocation.given]
+        result["ips"] = [
+            _format_ip(network.version, ipam, assigned) for assigned in allocation.client_addresses
+        ]
         if routes:
             result["routes"] = [_format_route(route) for route in routes]
     # The configured DNS settings take precedence, followed by those of the first address whose pool has any.
     tables = (
         attributes_table(attributes)
-        for attributes in (dns, *(given.attributes for given in allocation.given))
+        for attributes in (dns, *(given.attributes for given in allocation.client_addresses))
     )
     dns_settings: dict[str, Any] = next((table["dns"] for table in tables if "dns" in table), {})
     if dns_settings or network.version < "1.0.0":
@@ -45,7 +47,7 @@ def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: All
 def _format_by_family(ipam: Ipam, routes: Sequence[Route], allocation: Allocation) -> dict[str, Any]:
     """Returns the addresses in the CNI 0.2.0 format: one per family, with routes but no route attributes."""
     found: dict[str, Any] = {}
-    for assigned in sorted(allocation.given, key=lambda each: each.family):
+    for assigned in sorted(allocation.client_addresses, key=lambda each: each.family):
         entry = _format_address(ipam, assigned, "ip")
         own = [route for route in routes if (":" in route.dst) is (assigned.family is Family.V6)]
         if own:
@@ -64,7 +66,7 @@ def _usable_routes(ipam: Ipam, allocation: Allocation) -> Sequence[Route]:
     """
     if not ipam.needs_gateways:
         return ipam.routes
-    families = {given.family for given in allocation.given}
+    families = {given.family for given in allocation.client_addresses}
     return [
         route
         for route in ipam.routes
@@ -76,7 +78,9 @@ def _usable_routes(ipam: Ipam, allocation: Allocation) -> Sequence[Route]:
 
 def _routes_of(allocation: Allocation) -> tuple[Route, ...]:
     """Returns the routes of the allocation's pools, without duplicates."""
-    routes = dict.fromkeys(route for assigned in allocation.given for route in assigned.attributes.routes)
+    routes = dict.fromkeys(
+        route for assigned in allocation.client_addresses for route in assigned.attributes.routes
+    )
     return tuple(Route(route.destination, route.gateway, ()) for route in routes)
 
 

@@ -87,7 +87,7 @@ def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
     routed = _routed_ranges(state.prefixes)
     return [
         given
-        for given in allocation.given
+        for given in allocation.client_addresses
         if not any(family is given.family and given.range.start in part for family, part in routed)
     ]
 

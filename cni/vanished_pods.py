@@ -36,7 +36,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Release,
     Released,
 )
-from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
+from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation
 
 INTERVAL_S = 120.0
@@ -106,7 +106,7 @@ class VanishedPodDetector:
         self._ended, self._gone = ConsecutiveMatches(), ConsecutiveMatches()
         """The keys whose container and Pod object are both gone, and all keys that appear to be leaked."""
         self._has_reported = False
-        """Whether the last `ReportVanished` listed anything, so that an empty one must follow to clear it."""
+        """Whether the last `ReportPodMismatches` listed anything, so that an empty one must clear it."""
 
     def note_added(self, container_id: str, netns: str) -> None:
         """Records that a container is being attached, which invalidates all earlier checks of it."""
@@ -173,7 +173,7 @@ class VanishedPodDetector:
             unallocated = await self._pods.unallocated(response.allocations)
         gone = self._gone.note(key for key in sorted(suspects) if self._has_ended(key, evidence) is not False)
         if gone or unallocated or self._has_reported:
-            await self._ask(ReportVanished(gone, unallocated))
+            await self._ask(ReportPodMismatches(gone, unallocated))
             self._has_reported = bool(gone or unallocated)
 
     async def _release_ended(
@@ -255,7 +255,9 @@ class VanishedPodDetector:
             release = Release(key=key, network=allocation.network)
             if not is_certain() or not isinstance(await self._ask(release), Released):
                 return False
-            addresses = ", ".join(format_range(given.family, given.range) for given in allocation.given)
+            addresses = ", ".join(
+                format_range(given.family, given.range) for given in allocation.client_addresses
+            )
             detail = f"{why}. Its addresses were released"
             self._report(Report.warning("pod-vanished", key=key, addresses=addresses, detail=detail))
         return is_certain()

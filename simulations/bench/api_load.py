@@ -29,7 +29,7 @@ from simulations.testbeds.installation import NAMESPACE, apply, install, slice_o
 from weaveipam.config.config import load
 from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.requests import Request, Response
-from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus, MemberList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch
@@ -297,8 +297,8 @@ async def _start_clients(
     endpoint = Endpoint(_address(number), 6783)
 
     async def ask(request: Request) -> Response:
-        if isinstance(request, GetForming):
-            return Forming(time.monotonic(), Peer(name, 1), endpoint, CLUSTER, sizes.daemons - 1, ())
+        if isinstance(request, GetFormationStatus):
+            return FormationStatus(time.monotonic(), Peer(name, 1), endpoint, CLUSTER, sizes.daemons - 1, ())
         return MemberList(())
 
     def report(_: object) -> None:

@@ -23,7 +23,7 @@ from ring.ring import Peer
 from simulations.checkers.base import Address, PendingRequests, format_address, overlaps
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import Asked, Fact, KeyAllocated, KeyReleased, Observed, Owns, RecordsLost
-from weaveipam.core.protocol.keys import KEPT
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.sticky_names import name_address, sticky_name_of
 
@@ -162,7 +162,7 @@ def _name_of(asked: Asked) -> str:
     """Returns the sticky name that a request allocates or releases, or an empty string if it has none."""
     if asked.is_allocation:
         return sticky_name_of(asked.body) if asked.body is not None and asked.body.sticky else ""
-    return asked.key.removeprefix(KEPT) if asked.key.startswith(KEPT) else ""
+    return asked.key.removeprefix(IDLE_NAME_PREFIX) if asked.key.startswith(IDLE_NAME_PREFIX) else ""
 
 
 def _format(addresses: tuple[Address, ...]) -> str:

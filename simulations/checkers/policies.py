@@ -27,7 +27,7 @@ from simulations.simulator.facts import (
     RecordsLost,
     Refused,
 )
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId
@@ -64,7 +64,7 @@ class Policies:
         asked = self._pending.on_fact(fact)
         match fact:
             case Began():
-                self._definitions = {pool.name: [pool] for pool in fact.pools if not is_for_names(pool)}
+                self._definitions = {pool.name: [pool] for pool in fact.pools if not is_name_pool(pool)}
             case Changing():
                 self._record_change(fact)
             case Asked():

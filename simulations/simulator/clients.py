@@ -22,7 +22,7 @@ from ring.address import Family, Range
 from simulations.simulator.machine import Machine
 from simulations.simulator.policies import RequestOptions, kind_for, landmarks_of_response, random_request
 from simulations.simulator.world import World
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
@@ -196,7 +196,7 @@ class Clients:
 
     def client_pools(self) -> list[Pool]:
         """Returns the pools that serve clients, which excludes the internal pools that index sticky names."""
-        return [pool for pool in self.world.pools if not is_for_names(pool)]
+        return [pool for pool in self.world.pools if not is_name_pool(pool)]
 
     def forget_names(self) -> None:
         """Releases all idle sticky names, as an operator would."""
@@ -205,7 +205,7 @@ class Clients:
             if not isinstance(listing, Allocations):
                 continue
             for allocation in listing.allocations:
-                if allocation.waits:
+                if allocation.is_idle:
                     self.counters["name-forgotten"] += 1
                     self.world.ask(
                         machine, Release(allocation.key, network=allocation.network), lambda _response: None
@@ -420,7 +420,7 @@ class Clients:
             if client.ttl_s and not client.size:
                 self.world.timeline.after(client.ttl_s / RENEWALS, self._renew, client, request, client.ttl_s)
             client.allocated_at = self.world.now
-            client.size = sum(assigned.range.size for assigned in response.allocation.given)
+            client.size = sum(assigned.range.size for assigned in response.allocation.client_addresses)
             client.life = client.machine.life
             if client.key not in self.active:  # the client has already left, but still got an allocation
                 self.active[client.key] = client

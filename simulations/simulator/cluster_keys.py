@@ -176,7 +176,7 @@ class NameClients:
         machines = [host for host in self._world.running() if host.name not in self._clients.cordoned]
         if self._stopped or previous is None or not machines:
             return
-        assigned = previous.given[0]
+        assigned = previous.client_addresses[0]
         want = Want(
             assigned.family, (assigned.pool,), (assigned.range,), kind=kind_for(pools.get(assigned.pool))
         )

@@ -25,7 +25,7 @@ from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.settings import SetInit, SetJoin
-from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
@@ -63,7 +63,7 @@ class Bootstrap:
         self._poll()
 
     def _poll(self) -> None:
-        self._ask(GetForming(), self._decide)
+        self._ask(GetFormationStatus(), self._decide)
 
     def _ask(self, request: Request, callback: Callable[[RequestResult | None], None]) -> None:
         if self._machine.running and not self.is_over:
@@ -74,7 +74,7 @@ class Bootstrap:
             self._timeline.after(0.1, self._poll)
             return
         node = result.response
-        assert isinstance(node, Forming)
+        assert isinstance(node, FormationStatus)
         step = self.formation.next_step(node)
         endpoints = self.formation.endpoints(node)
         if endpoints:
@@ -82,7 +82,7 @@ class Bootstrap:
         else:
             self._perform(step, node)
 
-    def _perform(self, step: Step, node: Forming) -> None:
+    def _perform(self, step: Step, node: FormationStatus) -> None:
         formation, server = self.formation, self._server
         match step:
             case Pause(seconds):

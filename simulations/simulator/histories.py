@@ -76,16 +76,16 @@ class HistoryQueries:
         machine = self._rng.choice([*self._world.machines.values()])
         listing = machine.show(GetAllocations()) if machine.idle else None
         if isinstance(listing, Allocations) and (
-            used := [held for held in listing.allocations if not held.waits]
+            used := [held for held in listing.allocations if not held.is_idle]
         ):
             allocation = self._rng.choice(used)
-            wrong_release = Release(allocation.key, (allocation.given[0].family, 0))
+            wrong_release = Release(allocation.key, (allocation.client_addresses[0].family, 0))
             machine.ask(self._world.next_request(), wrong_release, lambda _result: None)
             check = partial(self._check, machine, machine.node, allocation)
             self._world.timeline.after(self._rng.expovariate(1 / AGE_S), self._query, allocation, check)
 
     def _query(self, allocation: Allocation, check: Callable[[RequestResult | None], None]) -> None:
-        assigned = allocation.given[0]
+        assigned = allocation.client_addresses[0]
         by_address = GetHistory(address=(assigned.family, assigned.range.stop - 1))
         request = AskMembers(self._rng.choice((GetHistory(allocation.key), by_address)))
         if self._world.now < self._until and (machines := self._world.running()):
@@ -101,8 +101,11 @@ class HistoryQueries:
         for member in result.response.responses:
             if member.peer == machine.life and isinstance(member.response, History):
                 self._counters["history-shown"] += 1
-                found = [(entry.allocation.key, entry.allocation.given) for entry in member.response.entries]
-                if (expected.key, expected.given) not in found:
+                found = [
+                    (entry.allocation.key, entry.allocation.client_addresses)
+                    for entry in member.response.entries
+                ]
+                if (expected.key, expected.client_addresses) not in found:
                     self._report_violation(f"the history of {machine.name} lacks key {expected.key}")
 
 
@@ -110,4 +113,4 @@ def _matches(allocation: Allocation, query: GetHistory) -> bool:
     if query.address is None:
         return allocation.key == query.user
     family, address = query.address
-    return any(given.family is family and address in given.range for given in allocation.given)
+    return any(given.family is family and address in given.range for given in allocation.client_addresses)

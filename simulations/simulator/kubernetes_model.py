@@ -20,7 +20,7 @@ from weaveipam.controller.nodes.bindings import NodesConfigMap
 from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, find_unbound
 from weaveipam.controller.nodes.removal import NodeInfo, RemovalPlanner
 from weaveipam.core.protocol.requests.membership import RemovePeers
-from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.kube.discovery import Agent, Entry
 
 TIMEOUT_S = 2.0
@@ -151,15 +151,15 @@ class Controller:
             self._removal_planner = RemovalPlanner(grace_s=GRACE_S)
             self._end_detector = ClusterEndDetector(GRACE_S)
         machine = self._machines[self._leader]
-        node = machine.show(GetForming())
-        if isinstance(node, Forming):
+        node = machine.show(GetFormationStatus())
+        if isinstance(node, FormationStatus):
             handle = self._reconcile_members if node.cluster_id else self._detect_cluster_end
             self._server.ask(
                 lambda: (self._server.entry, self._server.noted),
                 lambda config_maps: handle(config_maps, node),
             )
 
-    def _reconcile_members(self, config_maps: Any, node: Forming) -> None:
+    def _reconcile_members(self, config_maps: Any, node: FormationStatus) -> None:
         """Records which Node each member runs on, and removes the members whose Nodes were deleted."""
         machine = self._machines.get(node.peer.name)
         if config_maps is FAILED or machine is None or not machine.running or not machine.idle:
@@ -179,7 +179,7 @@ class Controller:
         if plan.remove:
             machine.ask(next(self._numbers), RemovePeers(plan.remove), lambda _result: None)
 
-    def _detect_cluster_end(self, config_maps: Any, _node: Forming) -> None:
+    def _detect_cluster_end(self, config_maps: Any, _node: FormationStatus) -> None:
         """Marks the cluster as ended if all its nodes are gone, so that a new cluster can form."""
         if config_maps is FAILED:
             return

@@ -294,7 +294,7 @@ def landmarks_of_response(
     if not isinstance(response, Allocated):
         return
     known = {pool.name: pool for pool in pools}
-    assignments = response.allocation.given
+    assignments = response.allocation.client_addresses
     for want, assigned in zip(request.wants or (Want(),) * len(assignments), assignments, strict=False):
         pool = known.get(assigned.pool)
         if assigned.pool not in want.pools:

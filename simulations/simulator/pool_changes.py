@@ -16,7 +16,7 @@ from simulations.simulator.policies import random_policies, trim_reservations
 from simulations.simulator.pools import rings_of
 from simulations.simulator.world import World
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.nesting import PARENTS, PrefixKind
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.requests.pools import ChangePool
@@ -91,7 +91,7 @@ def random_change(
         name: The name of the pool, or empty to choose one at random.
         policies: Whether a new pool gets random policies.
     """
-    pools = [pool for pool in pools if not is_for_names(pool)]
+    pools = [pool for pool in pools if not is_name_pool(pool)]
     own = [pool for pool in pools if pool.name in NAMES]
     unused_names = [name for name in NAMES if name not in {pool.name for pool in pools}]
     if not name:

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 
 from ring.address import Range, subtract, union
 from simulations.simulator.facts import View
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.values import Pool, RingId
 from weaveipam.core.state.nesting import nest
 
@@ -61,7 +61,7 @@ def is_dual_stack(pool: Pool) -> bool:
 
 def size_of(pools: Iterable[Pool]) -> int:
     """Returns the number of allocatable addresses in the pools, without excluded and reserved ones."""
-    pools = tuple(pool for pool in pools if not is_for_names(pool))
+    pools = tuple(pool for pool in pools if not is_name_pool(pool))
     nesting = nest(pools)
     ranges = ((pool, addresses) for pool in pools for addresses in pool.ranges)
     return sum(

@@ -17,7 +17,7 @@ from simulations.simulator.health import HealthMonitor
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.views import addresses_of
-from weaveipam.core.protocol.keys import kept_key
+from weaveipam.core.protocol.keys import idle_name_key
 from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
@@ -118,11 +118,13 @@ class RecordClients:
 
     def release(self, client: RecordClient, machine: Machine, *, everywhere: bool) -> None:
         """Releases the client's record on one running daemon or, if `everywhere` is set, on all members."""
-        request = Release(kept_key(client.key) if client.kind == "sticky" else client.key)
+        request = Release(idle_name_key(client.key) if client.kind == "sticky" else client.key)
         client.is_held, client.is_releasing = False, True
         report_result = self._report_request(client, machine, is_allocation=False)
         # Releasing a name has no effect on a pod that still uses it, such as a pod from a restored snapshot.
-        has_pod = client.kind == "sticky" and any(not allocation.waits for _, allocation in self.find(client))
+        has_pod = client.kind == "sticky" and any(
+            not allocation.is_idle for _, allocation in self.find(client)
+        )
 
         def on_response(response: Response | None) -> None:
             replies: dict[str, object] = {machine.name: response}

@@ -31,7 +31,7 @@ class Strict(Wire):
     def decode_content(self, content: bytes) -> tuple[Header, tuple[Message, ...]]:
         """Decodes a packet, and raises `AssertionError` unless encoding it again gives the same bytes."""
         header, messages = super().decode_content(content)
-        dialect = self.own if content[0] == self.own.version else self.common
+        dialect = self.current if content[0] == self.current.version else self.previous
         assert dialect.encode_content(header, messages) == content, (
             f"{messages} is not of version {content[0]}"
         )

@@ -15,7 +15,7 @@ from ring.address import Family
 from simulations.simulator.clients import RETRY_S, Client, Clients
 from simulations.simulator.machine import Machine
 from simulations.simulator.policies import RequestOptions, kind_for
-from weaveipam.core.protocol.keys import kept_key
+from weaveipam.core.protocol.keys import idle_name_key
 from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocations,
@@ -102,7 +102,7 @@ class StatefulSets:
         name, previous = _Name(f"db-{next(self._numbers)}", self._rng.choice(pools)), None
         if self._freed and self._rng.random() < 1 / 2:
             previous = self._freed.pop(0)
-            name.pool = previous.given[0].pool
+            name.pool = previous.client_addresses[0].pool
         self._names.append(name)
         self._start_pod(name, previous)
 
@@ -113,7 +113,12 @@ class StatefulSets:
         kind = kind_for(next((pool for pool in self._world.pools if pool.name == name.pool), None))
         want = Want(pools=(name.pool,), kind=kind)
         if previous is not None:
-            want = Want(previous.given[0].family, (name.pool,), (previous.given[0].range,), kind=kind)
+            want = Want(
+                previous.client_addresses[0].family,
+                (name.pool,),
+                (previous.client_addresses[0].range,),
+                kind=kind,
+            )
         name.pod = self._clients.add_with_options(
             self._rng.choice(machines), RequestOptions(wants=(want,), name=name.text, sticky=True)
         )
@@ -136,7 +141,7 @@ class StatefulSets:
 
     def _release(self, name: _Name, tries: int) -> None:
         """Releases a name once its pod is gone. After `tries` retries, leaves it to the final cleanup."""
-        key = kept_key(name.text)
+        key = idle_name_key(name.text)
         machine = next((host for host in self._world.running() if self._has_key(host, key)), None)
         if machine is not None and not self._has_pod(name):
             self._world.ask(machine, Release(key), self._handle_release_response)

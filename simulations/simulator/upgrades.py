@@ -34,7 +34,7 @@ def change_releases(state: FaultState, rng: Random) -> str:
 
 def install(state: FaultState, machine: Machine, wire: Wire) -> None:
     """Stops a daemon, and installs the release that it will use at its next start."""
-    text = f"{machine.name} gets the release with wire version {wire.own.version}"
+    text = f"{machine.name} gets the release with wire version {wire.current.version}"
     state.observer.mark("stop", text, [machine.name])
     machine.stop()
     machine.settings = replace(machine.settings, wire=wire)

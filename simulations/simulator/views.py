@@ -14,7 +14,7 @@ from ring.ring import Run
 from simulations.simulator.facts import Configuration, View
 from simulations.simulator.machine import Machine
 from simulations.simulator.pools import is_dual_stack, rings_of
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
@@ -32,7 +32,8 @@ from weaveipam.core.protocol.values import Allocation, MemberState, Order, Pool,
 def addresses_of(allocation: Allocation) -> tuple[tuple[RingId, Range], ...]:
     """Returns the addresses of an allocation as pairs of ring ID and range, as facts represent them."""
     return tuple(
-        (RingId(allocation.network, assigned.family), assigned.range) for assigned in allocation.given
+        (RingId(allocation.network, assigned.family), assigned.range)
+        for assigned in allocation.client_addresses
     )
 
 
@@ -137,8 +138,8 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
     listing = machine.show(GetAllocations())
     assert isinstance(status, Status)
     assert isinstance(members, MemberList)
-    counted = [pool for pool in status.pools if not is_for_names(pool.pool)]
-    for_names = rings_of(use.pool for use in status.pools if is_for_names(use.pool))
+    counted = [pool for pool in status.pools if not is_name_pool(pool.pool)]
+    for_names = rings_of(use.pool for use in status.pools if is_name_pool(use.pool))
     alive = [member for member in members.members if member.state is MemberState.ALIVE]
     profiles = {member.peer.name: member.profile for member in alive if member.profile}
     allocations = listing.allocations if isinstance(listing, Allocations) else ()
@@ -151,13 +152,13 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         used={pool.pool.name: pool.used for pool in status.pools},
         size=sum(pool_use.size for pool_use in counted),
         unreachable=sum(pool_use.unreachable for pool_use in counted),
-        keys=frozenset(allocation.key for allocation in allocations if not allocation.waits),
+        keys=frozenset(allocation.key for allocation in allocations if not allocation.is_idle),
         alive=frozenset(member.peer.name for member in alive),
         outgoing=status.outgoing,
         conflicts=status.conflicts,
-        duplicates=status.twice,
+        duplicates=status.duplicates,
         foreign=status.foreign,
-        unadopted=status.unadopted,
+        unadopted=status.unprotected,
         lent=status.lent,
         withheld=sum(pool_use.withheld for pool_use in counted),
         reserved=sum(pool_use.reserved for pool_use in counted),

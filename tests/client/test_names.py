@@ -10,7 +10,7 @@ import pytest
 from support.lone_daemon import lone_daemon
 from weaveipam.client.internal_client import InternalClient, Listed
 from weaveipam.client.names import ask_owner, list_named
-from weaveipam.core.protocol.keys import cluster_name, kept_key
+from weaveipam.core.protocol.keys import cluster_name, idle_name_key
 
 
 def keys_of(listed: Listed) -> list[str]:
@@ -30,9 +30,9 @@ async def test_only_allocations_with_names_are_found(tmp_path: Path) -> None:
             await daemon.allocate("web", sticky=True)
             await daemon.release("web")
 
-            assert ["db", kept_key("web"), "vip"] == keys_of(await list_named(daemon))
+            assert ["db", idle_name_key("web"), "vip"] == keys_of(await list_named(daemon))
             assert ["vip"] == keys_of(await list_named(daemon, label="kind=service"))
             assert ["db"] == keys_of(await ask_owner(daemon, "db"))
-            assert [kept_key("web")] == keys_of(await ask_owner(daemon, "web"))
+            assert [idle_name_key("web")] == keys_of(await ask_owner(daemon, "web"))
             assert ["vip"] == keys_of(await ask_owner(daemon, cluster_name("vip")))
             assert [] == keys_of(await ask_owner(daemon, "plain"))

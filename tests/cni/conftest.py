@@ -37,7 +37,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Released,
     Want,
 )
-from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished
+from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -123,7 +123,7 @@ class Allocator:
                 return Allocations(tuple(it for it in self.held.values() if request.key in {None, it.key}))
             case GetPools():
                 return PoolList(())
-            case ReportVanished():
+            case ReportPodMismatches():
                 self.vanished = request.keys
                 return Check(())
             case GetStatus():

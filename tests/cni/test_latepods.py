@@ -79,7 +79,8 @@ async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
         if not isinstance(answer, Allocated):
             return answer
         return replace(
-            answer, lost=(answer.allocation.given[0]._replace(range=Range(0x0A010909, 0x0A01090A)),)
+            answer,
+            lost=(answer.allocation.client_addresses[0]._replace(range=Range(0x0A010909, 0x0A01090A)),),
         )
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, AsyncExitStack() as stack:

@@ -18,7 +18,7 @@ from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations
-from weaveipam.core.protocol.requests.conflicts import ReportVanished
+from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, NAD_NAMESPACE_LABEL
 
@@ -123,7 +123,7 @@ async def test_a_reboot_releases_addresses_in_all_networks(node: Host) -> None:
 async def test_leaks_are_found_in_all_networks(node: Host, tmp_path: Path) -> None:
     """`check` names the network in its advice, and the address of a vanished pod is released."""
     await node.call("ADD", "p", {"network": "red"})
-    (problem,) = (await node.ask(ReportVanished(("cni/net/p/net1",)))).problems
+    (problem,) = (await node.ask(ReportPodMismatches(("cni/net/p/net1",)))).problems
     assert problem.detail.endswith("--network red")
 
     netns, result = tmp_path / "netns", tmp_path / "net-p-net1"

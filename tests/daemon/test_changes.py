@@ -40,7 +40,7 @@ def test_a_gap_is_never_hidden() -> None:
 
 @pytest.mark.parametrize(
     "notification",
-    [Ready(), DecisionsApplied(closed_members=("x",)), DecisionsApplied(removed_members=("x",))],
+    [Ready(), DecisionsApplied(pending_removals=("x",)), DecisionsApplied(removed_members=("x",))],
 )
 def test_all_pools_may_change_at_once(notification: Notification) -> None:
     """Decisions list the pools that they change, but a start or a removal invalidates every position."""

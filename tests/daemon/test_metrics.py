@@ -38,9 +38,9 @@ STATUS = Status(
     version="0.1.0",
     contested=8,
     foreign=7,
-    unadopted=3,
+    unprotected=3,
     lent=2,
-    twice=1,
+    duplicates=1,
 )
 
 REPORT = MemberReport(

@@ -10,7 +10,7 @@ from typing import Any
 from support.patience import PATIENCE_S
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 from weaveipam.core.protocol.effects import Notify
-from weaveipam.core.protocol.notifications import InspectionWanted
+from weaveipam.core.protocol.notifications import InspectionRequested
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.conflicts import Check, Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
@@ -31,7 +31,7 @@ async def inspected(api: Path) -> NodeNetwork:
             done.set()
         return Check(())
 
-    assert Notify(InspectionWanted(inspection)) in inspections.request(inspection)
+    assert Notify(InspectionRequested(inspection)) in inspections.request(inspection)
     inspector.want(inspection)
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(inspector.run(ask))

@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
 from weaveipam.config.config import Config
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.values import OF_SERVICES, STATEFUL_POD_LABEL
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, STATEFUL_POD_LABEL
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.store import STORE_NAME, Store
@@ -128,7 +128,7 @@ def test_pods_services_and_tunnels_leave_nothing_to_restore(
     (old,) = start_cluster("a", relay, tmp_path, start_daemon)
     allocate(old, "pod")
     allocate(old, "routes/a/ipv4", durable=True)
-    allocate(old, "service/shop/web", durable=True, labels=dict([OF_SERVICES]))
+    allocate(old, "service/shop/web", durable=True, labels=dict([MANAGED_BY_SERVICES]))
     allocate(old, "db-0", name="shop/db-0", sticky=True, labels={STATEFUL_POD_LABEL: "shop/db-0"})
 
     assert [] == export_state(old, NEW_CIDR)

@@ -20,7 +20,7 @@ from weaveipam.config.config import load
 from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.records import Born, Record
-from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -155,12 +155,14 @@ async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, t
     checks = iter((0.0, 0.0, 20.0))
 
     async def ask(request: object) -> Any:
-        if not isinstance(request, GetForming):
+        if not isinstance(request, GetFormationStatus):
             return None
         seen.put_nowait(member.initial_keyring())
         if seen.qsize() == 2:
             await secret.write(SecretContent(ring))
-        return Forming(10.0, Peer("node", 1), Endpoint("192.0.2.1", 6783), "c1", 0, (), next(checks, 20.0))
+        return FormationStatus(
+            10.0, Peer("node", 1), Endpoint("192.0.2.1", 6783), "c1", 0, (), next(checks, 20.0)
+        )
 
     secret = KeySecret(client)
     await secret.read()

@@ -10,7 +10,7 @@ import click
 from weaveipam.cli.common import ask, common
 from weaveipam.cli.completion import complete_member
 from weaveipam.cli.output import Table, emit
-from weaveipam.core.protocol.name_pools import are_names
+from weaveipam.core.protocol.name_pools import are_name_addresses
 
 TWICE_COLUMNS = "in_use_twice network by and_by"
 FOREIGN_COLUMNS = "foreign network key owner adopted owner_incarnation+"
@@ -75,7 +75,7 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
 def _display_range(conflict: Mapping[str, Any]) -> str:
     """Returns the range to display. Internal addresses that represent a name are shown as "a name"."""
     # Sticky names and cluster-wide keys are hashed to hidden addresses (see `weaveipam.client.names`).
-    return "a name" if are_names([conflict["range"]]) else str(conflict["range"])
+    return "a name" if are_name_addresses([conflict["range"]]) else str(conflict["range"])
 
 
 def _duplicate_row(entry: Mapping[str, Any]) -> dict[str, Any]:

@@ -20,7 +20,7 @@ from weaveipam.cli.common import Failure, ask, common, note, parse_duration, req
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.names import NAMED_RANGE
 from weaveipam.client.sync_transport import path_of, query_of
-from weaveipam.core.protocol.keys import CLAIM, KEPT
+from weaveipam.core.protocol.keys import CLAIM, IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import IDLE_LABEL
 
 COLUMNS = "name range node age pool network+ since+"
@@ -65,9 +65,9 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     found = [
         {**entry, "age_seconds": _age_s(entry)}
         for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])
-        if entry["key"].startswith(f"{KEPT}{namespace}/" if namespace else KEPT)
+        if entry["key"].startswith(f"{IDLE_NAME_PREFIX}{namespace}/" if namespace else IDLE_NAME_PREFIX)
         # Skip the names of IPAMClaims, which are released together with their claim.
-        if not entry["key"].startswith(KEPT + CLAIM)
+        if not entry["key"].startswith(IDLE_NAME_PREFIX + CLAIM)
     ]
     if older_than:
         found = _older_than(found, older_than)

@@ -8,7 +8,7 @@ from typing import Any
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, Unreachable, note, output_format
 from weaveipam.cli.output import Table
-from weaveipam.core.protocol.name_pools import are_names
+from weaveipam.core.protocol.name_pools import are_name_addresses
 
 POOL_COLUMNS = (
     "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "
@@ -24,7 +24,7 @@ _UNCOUNTED = {**dict.fromkeys((*_NODE_COUNTS, "set_apart", "family")), "nodes": 
 
 def without_name_pools(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """Drops the hidden pools in which the daemons store sticky names and cluster-wide keys."""
-    return [pool for pool in pools if not are_names(pool["ranges"])]
+    return [pool for pool in pools if not are_name_addresses(pool["ranges"])]
 
 
 def read_cluster_counts() -> list[dict[str, Any]]:

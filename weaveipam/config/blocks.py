@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from ring.address import Family, format_address, format_range
 from weaveipam.config.tables import Table
-from weaveipam.core.protocol.requests.allocation import first_of_link
+from weaveipam.core.protocol.requests.allocation import first_host_address
 from weaveipam.core.protocol.values import BlockSize, NodeBlock, PoolRange
 
 POD_CIDR_LENGTHS = {Family.V4: 24, Family.V6: 64}
@@ -92,7 +92,7 @@ def _check_size(table: Table, key: str, part: PoolRange, length: int) -> None:
 
 def _check_gateway(table: Table, part: PoolRange) -> None:
     """Records a problem if the range has a gateway other than the first usable address of its subnet."""
-    first = first_of_link(part.family, part.range.start, part.prefix_length)
+    first = first_host_address(part.family, part.range.start, part.prefix_length)
     if part.gateway not in (None, first):
         gateway = format_address(part.family, part.gateway)
         table.reject(

@@ -25,7 +25,7 @@ from weaveipam.core.protocol.selectors import labels_problems
 from weaveipam.core.protocol.values import (
     ANNOUNCERS_LABEL,
     DEFAULT_NETWORK,
-    FAST_LABEL,
+    FAST_FAILOVER_LABEL,
     INTERFACES_LABEL,
     MASQUERADE_LABEL,
     RESTRICTED_LABEL,
@@ -163,7 +163,7 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
     if SETTINGS["restricted"].read(table):
         labels = {**labels, RESTRICTED_LABEL: "true"}
     if SETTINGS["fast_failover"].read(table):
-        labels = {**labels, FAST_LABEL: "true"}
+        labels = {**labels, FAST_FAILOVER_LABEL: "true"}
         if SERVICES_LABEL not in labels:
             table.reject("fast_failover", _NO_SERVICES)
     return tuple(sorted(_with_announcers(table, labels).items()))

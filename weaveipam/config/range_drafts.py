@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from ring.address import Family, Range, format_range, parse_cidr, parse_range, subtract, union
-from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, Written, is_default
+from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, RangeSettings, is_default
 
 # The longest prefixes that have edges. Smaller subnets have none, because point-to-point links use both of
 # their addresses (RFC 3021, RFC 6164).
@@ -61,7 +61,7 @@ class Draft:
         """
         own_edges = self._clip(edges(self.family, self.length, self.link))
         gateway = () if self.gateway is None else self._clip([Range(self.gateway, self.gateway + 1)])
-        written = Written(
+        written = RangeSettings(
             self.set_aside if own_edges or self.overrides_set_aside else None,
             self._clip(self.excluded),
             self._clip(self.reserved),
@@ -84,7 +84,7 @@ class Draft:
         return union(overlap for addresses in ranges if (overlap := self.range.meet(addresses)))
 
 
-def written_of(part: PoolRange) -> Written:
+def written_of(part: PoolRange) -> RangeSettings:
     """
     Returns a range's settings as the operator wrote them.
 
@@ -100,10 +100,10 @@ def written_of(part: PoolRange) -> Written:
     gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)
     reserved = () if part.reserved == gateway else subtract(part.reserved, gateway)
     if excluded == own_edges:  # a fast path for the common case, because a pool can have many ranges
-        return Written(True if own_edges else None, (), reserved, is_default(part))
+        return RangeSettings(True if own_edges else None, (), reserved, is_default(part))
     sets_aside = not subtract(own_edges, excluded) if own_edges else None
     others = subtract(excluded, (*(own_edges if sets_aside else ()), *gateway))
-    return Written(sets_aside, others, reserved, is_default(part))
+    return RangeSettings(sets_aside, others, reserved, is_default(part))
 
 
 def compact(part: PoolRange) -> PoolRange:

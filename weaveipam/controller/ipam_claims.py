@@ -15,7 +15,7 @@ from weaveipam.client.errors import IncompleteError
 from weaveipam.client.names import list_named_everywhere
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pool_cache import ranges_of
-from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
+from weaveipam.core.protocol.keys import claim_name, claim_of_name, idle_name_key
 from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
@@ -69,8 +69,8 @@ async def _release(manager: Manager, namespace: str, name: str) -> Result:
     for allocation in listing.allocations:
         if allocation.name != sticky:
             continue
-        # A name has the key from `kept_key` only while no pod uses its addresses.
-        if allocation.key != kept_key(sticky):
+        # A name has the key from `idle_name_key` only while no pod uses its addresses.
+        if allocation.key != idle_name_key(sticky):
             return Result(IN_USE_RETRY_S)
         with suppress(IncompleteError):  # the next resync retries
             await manager.daemon.release(allocation)

@@ -24,7 +24,7 @@ from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import AddressSet, Table, address_set, camel, joined, usable_in, without
-from weaveipam.core.protocol.keys import KEPT
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
 from weaveipam.kube.events import Event
@@ -284,8 +284,8 @@ def ranges_of(allocation: Allocation) -> str:
 def user_of(allocation: Allocation) -> str:
     """Describes an allocation for a message: its addresses, what uses them, and on which node."""
     labels, addresses = allocation.labels, ranges_of(allocation)
-    if allocation.key.startswith(KEPT):
-        return f"{addresses} kept for {allocation.key.removeprefix(KEPT)} on {allocation.node}"
+    if allocation.key.startswith(IDLE_NAME_PREFIX):
+        return f"{addresses} kept for {allocation.key.removeprefix(IDLE_NAME_PREFIX)} on {allocation.node}"
     is_pod = "namespace" in labels and "pod" in labels
     user = f"pod {labels['namespace']}/{labels['pod']}" if is_pod else allocation.key
     return f"{addresses} by {user} on {allocation.node}"

@@ -17,7 +17,7 @@ from weaveipam.client.names import list_named_everywhere
 from weaveipam.client.results import Allocation
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pool_cache import ranges_of
-from weaveipam.core.protocol.keys import KEPT
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import STATEFUL_POD_LABEL
 from weaveipam.kube.client import Kind, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -65,8 +65,10 @@ async def _setup(controller: Controller) -> None:
         for allocation in listing.allocations:
             pod = _pod_of(allocation)
             if pod is not None and not pod.holds(sets.objects.get(pod.stateful_set)):
-                # The key starts with KEPT once no pod uses the addresses. Until then, the pod is terminating.
-                is_done &= allocation.key.startswith(KEPT) and await _release(manager, allocation, pod)
+                # The name becomes idle once no pod uses the addresses. Until then, the pod is terminating.
+                is_done &= allocation.key.startswith(IDLE_NAME_PREFIX) and await _release(
+                    manager, allocation, pod
+                )
         return None if is_done else Result(min(max(PAUSE_S, manager.clock.now() - changed_at), RESYNC_S))
 
     def on_change(key: Key) -> None:

@@ -100,7 +100,7 @@ class RecentPools(_Feed[str]):
         match notification:
             case Ready():
                 self.reset()
-            case DecisionsApplied() if notification.closed_members or notification.removed_members:
+            case DecisionsApplied() if notification.pending_removals or notification.removed_members:
                 self.reset()  # removing a member can change address ownership in any pool
             case DecisionsApplied() if self._prefix:
                 self._add(

@@ -16,7 +16,7 @@ from typing import Any
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
-from weaveipam.core.protocol.requests.remote import ClaimResults, Claims, ClaimsDone, ClaimsWanted, Refused
+from weaveipam.core.protocol.requests.remote import ClaimResults, Claims, ClaimsDone, ClaimsRequested, Refused
 from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.errors import RequestError
 
@@ -34,9 +34,9 @@ class ClaimWorker:
     """Executes batches of claims concurrently, each as soon as it arrives."""
 
     def __init__(self) -> None:
-        self._queue: asyncio.Queue[ClaimsWanted] = asyncio.Queue()
+        self._queue: asyncio.Queue[ClaimsRequested] = asyncio.Queue()
 
-    def want(self, wanted: ClaimsWanted) -> None:
+    def want(self, wanted: ClaimsRequested) -> None:
         """Queues a batch of claims."""
         self._queue.put_nowait(wanted)
 
@@ -47,7 +47,7 @@ class ClaimWorker:
                 tasks.create_task(_execute_batch(ask, await self._queue.get()))
 
 
-async def _execute_batch(ask: Ask, wanted: ClaimsWanted) -> None:
+async def _execute_batch(ask: Ask, wanted: ClaimsRequested) -> None:
     refusals = await asyncio.gather(
         *(_execute_claim(ask, wanted.claims, body) for body in wanted.claims.bodies)
     )

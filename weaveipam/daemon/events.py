@@ -170,7 +170,7 @@ def describe_decision(decided: DecisionsApplied) -> list[str]:
     closed = "The removal of {} is decided. It completes when the other members have responded."
     templates = (
         (decided.absent_members, absent),
-        (decided.closed_members, closed),
+        (decided.pending_removals, closed),
         (decided.removed_members, "{} was removed from the cluster."),
         (decided.created_pools, "Pool {} was created."),
         (decided.changed_pools, "Pool {} was changed."),

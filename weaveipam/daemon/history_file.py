@@ -170,7 +170,10 @@ def _note_gap(connection: sqlite3.Connection, at: int) -> None:
 
 def _index_terms(allocation: Allocation) -> set[bytes]:
     """Returns the index terms under which an allocation can be found."""
-    blocks = {_block_term(given.family, given.range.start, given.range.size) for given in allocation.given}
+    blocks = {
+        _block_term(given.family, given.range.start, given.range.size)
+        for given in allocation.client_addresses
+    }
     return blocks.union(map(_user_term, search_terms(allocation)))
 
 

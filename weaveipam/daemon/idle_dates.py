@@ -32,7 +32,7 @@ def with_idle_dates(opened: Opened) -> Opened:
     dated = tuple(
         replace(record, allocation=record.allocation.idle_since(now))
         for record in opened.records
-        if isinstance(record, Leased) and record.allocation.lacks_idle_date
+        if isinstance(record, Leased) and record.allocation.lacks_idle_timestamp
     )
     if not dated:
         return opened

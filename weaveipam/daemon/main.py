@@ -31,16 +31,16 @@ from weaveipam.core.protocol.effects import Level, Report, Restart
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.notifications import (
     DecisionsApplied,
-    InspectionWanted,
+    InspectionRequested,
+    KeyMismatch,
     Loss,
     Notification,
-    OtherKeyMet,
     Ready,
 )
 from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.conflicts import Problem
-from weaveipam.core.protocol.requests.remote import ClaimsWanted
+from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
@@ -432,11 +432,11 @@ def _dispatch(
         case DecisionsApplied():
             reporter.recent.add_decision(notification)
             guard.wake()
-        case InspectionWanted():
+        case InspectionRequested():
             inspector.want(notification.inspection)
-        case ClaimsWanted():
+        case ClaimsRequested():
             claims.want(notification)
-        case OtherKeyMet() if keys is not None:
+        case KeyMismatch() if keys is not None:
             keys.read_soon()
         case _:
             pass

@@ -18,7 +18,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
@@ -148,7 +148,7 @@ async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> l
             lines.setdefault(family.name, [help_line, b"\n", type_line, b"\n"]).append(samples)
 
     async for chunk in in_chunks(uses, POOLS_PER_CHUNK):
-        shown = [use for use in chunk if not is_for_names(use.pool)]
+        shown = [use for use in chunk if not is_name_pool(use.pool)]
         networks.update((use.pool.name, use.pool.network) for use in shown)
         add(_pool_metrics(shown))
     async for count_chunk in in_chunks(counts, POOLS_PER_CHUNK):
@@ -220,8 +220,8 @@ def _node_metrics(status: Status) -> Iterable[Metric]:
     yield _gauges("members", "Cluster members, including this daemon.", "state", members)
     yield _gauge("conflicts", "Address conflicts, up to 100.", len(status.conflicts))
     yield _gauge("contested_addresses", "Addresses with two owners (always 0).", status.contested)
-    yield _gauge("addresses_in_use_twice", "Duplicate IP addresses.", status.twice)
-    adopted = {"yes": foreign - status.unadopted, "no": status.unadopted}
+    yield _gauge("addresses_in_use_twice", "Duplicate IP addresses.", status.duplicates)
+    adopted = {"yes": foreign - status.unprotected, "no": status.unprotected}
     help_text = "Addresses in use on this node that other daemons own, by whether the owner protects them."
     yield _gauges("foreign_addresses", help_text, "adopted", adopted)
     yield _gauge("lent_addresses", "This daemon's addresses that other nodes use.", status.lent)

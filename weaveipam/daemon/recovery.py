@@ -183,7 +183,7 @@ def _allocations(records: Sequence[Record]) -> list[Leased]:
     """
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]
-    returned = [Leased(granted) for grant in grants for granted in grant.allocations if not granted.waits]
+    returned = [Leased(granted) for grant in grants for granted in grant.allocations if not granted.is_idle]
     allocations, kept = AllocationTable(), []
     for record in (*stored, *returned):
         allocation = record.allocation

@@ -13,7 +13,7 @@ from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.ledger import ServiceLedger
-from weaveipam.core.protocol.values import OF_SERVICES
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES
 from weaveipam.kube.service_ledger import NAME, pledge_data, pledge_key
 
 RANGES = {"lan": "192.0.2.0/28", "dmz": "198.51.100.0/28"}
@@ -46,7 +46,7 @@ def ledger_with(tables: dict[str, Any]) -> ServiceLedger:
     return ServiceLedger(controller)
 
 
-@pytest.mark.parametrize("settings", [{}, {"services": "local"}, {"labels": dict([OF_SERVICES])}])
+@pytest.mark.parametrize("settings", [{}, {"services": "local"}, {"labels": dict([MANAGED_BY_SERVICES])}])
 async def test_only_pools_for_services_are_exclusive(settings: dict[str, Any]) -> None:
     """The controller and the daemons agree on which pools those are."""
     lan = table("lan", **settings)

@@ -78,7 +78,7 @@ def test_the_configuration_forgets_what_is_older_than_its_removals() -> None:
     after = config.after(Command((Y,), taken, (A,), by_majority=True, absent=CONFIG.absent))
 
     assert after.has_forgotten_since(10)
-    assert [1, 2] == [stated.start for stated in after.stated[V4]]
+    assert [1, 2] == [stated.start for stated in after.statement_rings[V4]]
     assert (kept[1],) == after.still_kept
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from support.cluster import Cluster, messages, pool
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.keys import kept_key
+from weaveipam.core.protocol.keys import idle_name_key
 from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
@@ -50,7 +50,7 @@ def ask(it: Cluster, name: str, daemon: str = "a") -> Any:
 def release(it: Cluster, name: str) -> None:
     """Releases a name."""
     it.answer("a", Release(key=name))
-    it.answer("a", Release(key=kept_key(name)))
+    it.answer("a", Release(key=idle_name_key(name)))
 
 
 def stored(it: Cluster, daemon: str) -> NameList:

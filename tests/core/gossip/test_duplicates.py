@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from ring.ring import Peer
-from weaveipam.core.gossip.duplicates import HOLD_S, QUERIES_MAX, DuplicateIdentity
+from weaveipam.core.gossip.duplicates import BLOCK_S, QUERIES_MAX, DuplicateIdentity
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.effects import Report, SendMessage, Step, TakeNewIdentity
 from weaveipam.core.protocol.messages import Header
@@ -155,7 +155,7 @@ def test_two_processes_without_other_members_wait() -> None:
     told_of = one.hear(other, sent(other.hear(one, call.message))[HOME])
 
     assert ["clone"] == [step.event for step in told_of if isinstance(step, Report)]
-    assert 1.0 + HOLD_S == one.duplicates.refused_until
+    assert 1.0 + BLOCK_S == one.duplicates.refused_until
     assert "copy of this disk" in one.duplicates.why
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from weaveipam.core.gossip.packet_security import NOTICE_INTERVAL_S, PacketSecurity
-from weaveipam.core.gossip.seal import Seal, UnopenedError, notice
+from weaveipam.core.gossip.seal import RejectedPacketError, Seal, notice
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import Channel, Effect, HangUp, Level, Notify, Report, Send
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key, KeyRing
-from weaveipam.core.protocol.notifications import OtherKeyMet
+from weaveipam.core.protocol.notifications import KeyMismatch
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import PeerError
@@ -44,7 +44,7 @@ def test_a_packet_with_another_key_is_reported() -> None:
         assert isinstance(report, Report)
         assert (Level.WARNING, event) == (report.level, report.event)
         assert str(THERE) == dict(report.fields)["source"]
-        assert Notify(OtherKeyMet()) == notify
+        assert Notify(KeyMismatch()) == notify
         assert HangUp(THERE) == hang_up
         assert Send(THERE, notice(KeyRing((OLD,))), Channel.DATAGRAM) == send
 
@@ -95,7 +95,7 @@ def test_other_packets_are_not_answered() -> None:
 
 def test_reports_show_no_content() -> None:
     """A report names the key by its id, and contains nothing of the packet."""
-    with pytest.raises(UnopenedError) as caught:
+    with pytest.raises(RejectedPacketError) as caught:
         guard(OLD).open(sealed(NEW))
 
     assert f"it is encrypted with key {NEW.id}, which is not in the key ring" == str(caught.value)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from support.cluster import Cluster, pool
-from weaveipam.core.protocol.messages.profiles import ProfileNews, ProfileQuery, ProfileSum
+from weaveipam.core.protocol.messages.profiles import ProfileQuery, ProfileSummary, ProfileUpdate
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers
 
@@ -29,7 +29,7 @@ def seen(made: Cluster, of: str, by: str = NAMES) -> set[bytes]:
 
 def test_a_change_is_pushed(made: Cluster) -> None:
     """A changed profile, even an empty one, is pushed without any comparison of fingerprints."""
-    made.lose(ProfileSum, ProfileQuery)
+    made.lose(ProfileSummary, ProfileQuery)
     for content in (b"b", b"a" * 20_000, b""):
         made.answer("a", SetProfile(content))
         made.run(1)
@@ -39,7 +39,7 @@ def test_a_change_is_pushed(made: Cluster) -> None:
 
 def test_lost_pushes_are_pulled(made: Cluster) -> None:
     """A lost push is pulled, because the fingerprint on acks shows the difference."""
-    made.lose(ProfileNews)
+    made.lose(ProfileUpdate)
     made.answer("a", SetProfile(b"one"))
     made.answer("b", SetProfile(b"two"))
     made.run(20)

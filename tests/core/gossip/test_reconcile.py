@@ -184,7 +184,7 @@ def test_a_fine_digest_is_answered_quickly() -> None:
     table = Side(ring_of(100_000, Random(6))).table
     (outline,) = reconcile.sync([(V4, table)])
     began_s = process_time()
-    said = reconcile.respond(replace(outline, prints=bytes(len(outline.prints))), table)
+    said = reconcile.respond(replace(outline, fingerprints=bytes(len(outline.fingerprints))), table)
 
     assert len(said) == len(outline.lengths) == 1024
     assert process_time() - began_s < 0.5
@@ -194,13 +194,15 @@ def test_an_exchange_can_follow_random_parts() -> None:
     """If all parts of a digest differ, only some are followed. Otherwise every differing part is."""
     table, rng = Side(ring_of(2000, Random(7))).table, Random(7)
     (whole,) = reconcile.begin([(V4, table)])
-    (finer,) = reconcile.respond(replace(whole, prints=bytes(FINGERPRINT_BYTES)), table)
+    (finer,) = reconcile.respond(replace(whole, fingerprints=bytes(FINGERPRINT_BYTES)), table)
     assert isinstance(finer, TableDigest)
-    wrong = replace(finer, prints=bytes(len(finer.prints)))
-    nearly = replace(wrong, prints=finer.prints[:FINGERPRINT_BYTES] + wrong.prints[FINGERPRINT_BYTES:])
+    wrong = replace(finer, fingerprints=bytes(len(finer.fingerprints)))
+    nearly = replace(
+        wrong, fingerprints=finer.fingerprints[:FINGERPRINT_BYTES] + wrong.fingerprints[FINGERPRINT_BYTES:]
+    )
     chosen = {tuple(reconcile.respond(wrong, table, rng)) for _ in range(10)}
 
-    assert {reconcile.FOLLOWED_MAX} == set(map(len, chosen))
+    assert {reconcile.FOLLOWED_PARTS_MAX} == set(map(len, chosen))
     assert len(chosen) > 1
     assert len(reconcile.respond(wrong, table)) == reconcile.PARTS
     assert len(reconcile.respond(nearly, table, rng)) == reconcile.PARTS - 1

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from weaveipam.core.gossip import seal
 from weaveipam.core.gossip.replay import WINDOW
-from weaveipam.core.gossip.seal import OVERHEAD_BYTES, Seal, UnopenedError
+from weaveipam.core.gossip.seal import OVERHEAD_BYTES, RejectedPacketError, Seal
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key, KeyRing
@@ -35,7 +35,7 @@ def event(receiver: Seal, packet: bytes) -> str:
     """Returns the event for a rejected packet, or an empty string if the packet was opened."""
     try:
         receiver.open(packet)
-    except UnopenedError as error:
+    except RejectedPacketError as error:
         return error.event
     except PeerError:
         return "bad-packet"
@@ -120,7 +120,7 @@ def test_another_key_is_refused() -> None:
     packet = one(NEW).seal(CONTENT, stream=False)
 
     assert "unknown-key" == event(other(OLD), packet)
-    with pytest.raises(UnopenedError, match=f"encrypted with key {NEW.id}"):
+    with pytest.raises(RejectedPacketError, match=f"encrypted with key {NEW.id}"):
         other(OLD).open(packet)
 
 
@@ -253,8 +253,8 @@ def test_a_key_needs_a_session() -> None:
 
 def test_a_notice_says_which_key() -> None:
     """A notice tells the operator which key the peer uses."""
-    with pytest.raises(UnopenedError, match=f"it uses key {NEW.id}, this daemon no key") as caught:
+    with pytest.raises(RejectedPacketError, match=f"it uses key {NEW.id}, this daemon no key") as caught:
         Seal(UNSEALED, b"").open(seal.notice(KeyRing((NEW,))))
     assert "refused-by-peer" == caught.value.event
-    with pytest.raises(UnopenedError, match=f"it uses no key, this daemon key {OLD.id}"):
+    with pytest.raises(RejectedPacketError, match=f"it uses no key, this daemon key {OLD.id}"):
         other(OLD).open(seal.notice(UNSEALED))

@@ -28,7 +28,7 @@ def header(name: str, speaks: int) -> Header:
 
 def version_for(versions: Versions, name: str) -> int:
     """The version of packets to a host."""
-    return versions.dialect(Endpoint(name, 1)).version
+    return versions.codec_for(Endpoint(name, 1)).version
 
 
 def test_an_unknown_peer_gets_the_version_before() -> None:
@@ -66,7 +66,7 @@ def test_the_number_of_stored_endpoints_is_limited() -> None:
     for number in range(KNOWN_MAX + 1):
         versions.heard(header(f"n{number}", 2))
 
-    assert len(versions._dialects) == KNOWN_MAX
+    assert len(versions._codecs) == KNOWN_MAX
     assert version_for(versions, "n0") == 1
     assert version_for(versions, f"n{KNOWN_MAX}") == 2
 
@@ -100,7 +100,7 @@ def test_a_peer_without_a_common_version_is_reported() -> None:
         assert report.event == "wire-version"
         assert dict(report.fields)["peer"] == str(far.sender)
         assert dict(report.fields)["theirs"] == speaks
-        assert dict(report.fields)["ours"] == wire.own.version
+        assert dict(report.fields)["ours"] == wire.current.version
         assert versions.handle_unsupported(far, 10.0 + REPORT_INTERVAL_S / 2) == (False, [])
         assert len(versions.handle_unsupported(far, 10.0 + REPORT_INTERVAL_S)[1]) == 1
 

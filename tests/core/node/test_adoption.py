@@ -39,7 +39,10 @@ def made(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 @pytest.fixture
 def machines(made: Cluster) -> Addresses:
     """The addresses of the durable keys of c, which is down. There are free addresses between them."""
-    had = {f"vm{n}": made.allocate("c", "", Allocate(f"vm{n}", durable=True)).given for n in range(MACHINES)}
+    had = {
+        f"vm{n}": made.allocate("c", "", Allocate(f"vm{n}", durable=True)).client_addresses
+        for n in range(MACHINES)
+    }
     for key in list(had)[::3]:
         made.answer("c", Release(key=key))
         del had[key]
@@ -67,7 +70,7 @@ def stored(made: Cluster, kind: str) -> int:
 
 def held(made: Cluster) -> Addresses:
     """The addresses of each key at a."""
-    return {each.key: each.given for each in made.answer("a", GetAllocations()).allocations}
+    return {each.key: each.client_addresses for each in made.answer("a", GetAllocations()).allocations}
 
 
 @pytest.mark.parametrize("adopted", [0, 4, 12, 20])
@@ -95,6 +98,6 @@ def test_only_pods_are_served_during_an_adoption(made: Cluster, machines: Addres
     assert not {repeat, release, listing} & made.responses.keys()
     made.run(20)
     assert isinstance(made.responses[clash], Refusal)
-    assert made.responses[repeat].allocation.given == (address,)
+    assert made.responses[repeat].allocation.client_addresses == (address,)
     assert isinstance(made.responses[release], Released)
     assert {each.key for each in made.responses[listing].allocations} == {*machines, "cni/pod"} - {key}

@@ -12,7 +12,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Ring, Token
 from support.cluster import Cluster, MakeCluster, MakePool
-from weaveipam.core.gossip.reconcile import FOLLOWED_MAX
+from weaveipam.core.gossip.reconcile import FOLLOWED_PARTS_MAX
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.startup import REJOIN_S
 from weaveipam.core.protocol import codec
@@ -28,7 +28,7 @@ from weaveipam.core.protocol.messages.anti_entropy import (
 )
 from weaveipam.core.protocol.messages.identity import DuplicateNotice
 from weaveipam.core.protocol.messages.membership import Ack, Ping, Rumour
-from weaveipam.core.protocol.messages.voting import ConfigSum
+from weaveipam.core.protocol.messages.voting import ConfigSummary
 from weaveipam.core.protocol.records import KnownPeer
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.values import Endpoint, MemberState, RingId
@@ -311,7 +311,7 @@ def test_comparisons_end_after_any_history(five: Cluster, seed: int) -> None:
     kinds = {type(message) for _, send in five.sent for message in codec.decode_packet(send.packet)[1]}
 
     assert len({host.node._anti_entropy.fingerprint for host in five.hosts.values() if host.node}) == 1
-    assert kinds <= {Ping, Ack, Rumour, ConfigSum}
+    assert kinds <= {Ping, Ack, Rumour, ConfigSummary}
 
 
 @pytest.mark.slow
@@ -406,7 +406,7 @@ def test_an_unknown_outline_is_answered_in_parts(five: Cluster) -> None:
         for outline in wrong
     ]
 
-    assert [sum(answer) for answer in answers] == [FOLLOWED_MAX << 6, 1 << 32]
+    assert [sum(answer) for answer in answers] == [FOLLOWED_PARTS_MAX << 6, 1 << 32]
 
 
 @pytest.mark.slow

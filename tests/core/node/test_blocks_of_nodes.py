@@ -320,7 +320,7 @@ def test_a_grant_answers_no_client_before_the_node_serves(cluster: MakeCluster, 
 def test_an_address_in_use_in_a_block_is_refused_with_its_user(cluster: MakeCluster) -> None:
     """The refusal for an address in use in a block names its key, and not only the full block."""
     made = formed(cluster, "ab", SMALL)
-    (address,) = made.allocate("a", "first").given
+    (address,) = made.allocate("a", "first").client_addresses
     refusal = made.answer("a", Allocate("k", wants=(Want(Family.V4, within=(address.range,)),)))
 
     assert isinstance(refusal, Refusal)

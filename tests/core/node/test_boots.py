@@ -85,7 +85,7 @@ def test_a_sticky_name_keeps_the_addresses_of_its_pod(cluster: MakeCluster, make
     assert [first.key] == reboot(it, "2")
     assert [] == reboot(it, "3")
     second = Allocate("cni/n/two/eth0", name="db", sticky=True, boot="3")
-    assert old.given == it.allocate("a", second.key, second).given
+    assert old.client_addresses == it.allocate("a", second.key, second).client_addresses
     assert [second.key] == reboot(it, "4")
 
 

@@ -83,7 +83,7 @@ def test_a_full_pool_that_was_just_widened_serves() -> None:
     it.run(5)
     decide_without(it, "c", WIDEN)
 
-    assert Q.ranges[0].range.covers(it.allocate("c", "k").given[0].range)
+    assert Q.ranges[0].range.covers(it.allocate("c", "k").client_addresses[0].range)
 
 
 def test_an_address_that_was_just_kept_for_another_name_serves_that_name() -> None:

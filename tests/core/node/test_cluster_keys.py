@@ -52,7 +52,7 @@ def test_requests_at_the_same_time_get_one_allocation(named: Cluster) -> None:
         named.run(9)
         answers = [named.responses[number] for number in numbers]
 
-        assert len({answer.allocation.given for answer in answers}) == 1, answers
+        assert len({answer.allocation.client_addresses for answer in answers}) == 1, answers
         assert [answer.node for answer in answers].count(None) == 1
 
 
@@ -70,12 +70,12 @@ def test_two_daemons_do_not_take_a_key_from_each_other(
         numbers = [made.ask(name, Allocate(f"claim-{number}", cluster_wide=True)) for name in "bc"]
         made.run(1)
 
-        assert len({made.responses[number].allocation.given for number in numbers}) == 1
+        assert len({made.responses[number].allocation.client_addresses for number in numbers}) == 1
 
 
 def exactly(key: str, had: Allocation) -> Allocate:
     """An ordinary request for the address of an allocation."""
-    return Allocate(key, wants=(Want(Family.V4, within=(had.given[0].range,)),))
+    return Allocate(key, wants=(Want(Family.V4, within=(had.client_addresses[0].range,)),))
 
 
 @pytest.mark.parametrize("later_s", [0.0, 1.0], ids=["request-open", "request-given-up"])
@@ -100,7 +100,7 @@ def test_a_late_answer_does_not_answer_a_later_client(named: Cluster, later_s: f
     named.lose()
     named.run(3)
 
-    assert named.responses[number].allocation.given != first.given
+    assert named.responses[number].allocation.client_addresses != first.client_addresses
 
 
 def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: Cluster) -> None:
@@ -114,10 +114,12 @@ def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: 
     named.start("c")
     named.run(20)
 
-    answers = {named.allocate(name, "vip", Allocate("vip", cluster_wide=True)).given for name in "abc"}
+    answers = {
+        named.allocate(name, "vip", Allocate("vip", cluster_wide=True)).client_addresses for name in "abc"
+    }
 
     assert len(answers) == 1
-    assert first.given not in answers
+    assert first.client_addresses not in answers
 
 
 def test_another_daemon_makes_a_key_durable(named: Cluster) -> None:

@@ -89,7 +89,7 @@ def test_a_token_with_two_owners_leaves_one_owner(contested: tuple[Any, int]) ->
     assert [keeper] * 3 == [owner(world, name, address) for name in "abc"]
     loser = "b" if keeper == "c" else "c"
     for name in "bc":
-        (twice,) = conflicts(world, name).twice
+        (twice,) = conflicts(world, name).duplicates
         assert {twice.one.key, twice.other.key} == {"web-b", "web-c"}
         assert {twice.one.peer.name, twice.other.peer.name} == {"b", "c"}
         assert "address-in-use-twice" in world.events(name)

@@ -135,7 +135,7 @@ def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Clu
 def test_a_released_allocation_stays_released(three: Cluster) -> None:
     """A released allocation does not return, even if an elector missed its release and the reuse."""
     three.allocate("c", "old", replace(VM, key="old"))
-    first = three.allocate("c", "vm", VM).given[0]
+    first = three.allocate("c", "vm", VM).client_addresses[0]
     three.run(1)
     three.crash("b")
     for key in ("old", "vm"):
@@ -146,7 +146,9 @@ def test_a_released_allocation_stays_released(three: Cluster) -> None:
     three.start("b")
     remove(three, "c", "b")
 
-    assert [(key, kept.given) for (_, key), kept in allocations(three, "ab").items()] == [("next", (first,))]
+    assert [(key, kept.client_addresses) for (_, key), kept in allocations(three, "ab").items()] == [
+        ("next", (first,))
+    ]
 
 
 def test_allocations_survive_one_loss_after_another(three: Cluster) -> None:
@@ -207,11 +209,11 @@ def test_a_cluster_of_two_has_everything_on_both_nodes(two: Cluster, lost: str, 
 
     The loss of the only elector is reported as a possible loss of records.
     """
-    had = {two.allocate(lost, request.key, request).given for request in (VM, POD, VIP)}
+    had = {two.allocate(lost, request.key, request).client_addresses for request in (VM, POD, VIP)}
     two.crash(lost)
     remove(two, lost, survivor, (survivor,))
 
-    assert {kept.given for kept in allocations(two, survivor).values()} == had
+    assert {kept.client_addresses for kept in allocations(two, survivor).values()} == had
     assert ("records-may-be-lost" in two.events(survivor)) == (lost == "a")
 
 
@@ -242,7 +244,7 @@ def test_a_cluster_of_two_responds_after_the_second_copy(
 def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
     """The only elector reports missing replicas while its standby is down, and sends them when it is back."""
     two.crash("b")
-    had = {two.allocate("a", request.key, request).given for request in (VM, POD, VIP)}
+    had = {two.allocate("a", request.key, request).client_addresses for request in (VM, POD, VIP)}
     two.run(OVERDUE_S + 1)
     assert "unreplicated" in problems(two, "a")
     two.start("b")
@@ -251,7 +253,7 @@ def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
     two.crash("a")
     remove(two, "a", "b", ("b",))
 
-    assert {kept.given for kept in allocations(two, "b").values()} == had
+    assert {kept.client_addresses for kept in allocations(two, "b").values()} == had
 
 
 def test_a_single_daemon_replicates_when_another_joins(cluster: MakeCluster, make_pool: MakePool) -> None:

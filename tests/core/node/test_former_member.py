@@ -92,7 +92,7 @@ def test_it_joins_again_on_command(four: Cluster) -> None:
     assert "joining" == answer.state
     four.run(5)
     assert four.status("d").ready
-    assert four.allocate("d", "k").given
+    assert four.allocate("d", "k").client_addresses
     four.start("d")
     four.run(5)
 

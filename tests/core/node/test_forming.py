@@ -18,7 +18,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
-from weaveipam.core.protocol.requests.status import Forming, GetForming, Status
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus, Status
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, GenesisBallot, Pool
 
 
@@ -484,9 +484,11 @@ def test_a_daemon_that_is_first_forms_at_once(cluster: MakeCluster, make_pool: M
     made.add("a", join="b", pools=(make_pool("blue", "10.0.0.0/24"),))
     made.add("b", join="a")
     made.run(1)
-    forming = made.answer("a", GetForming())
-    assert isinstance(forming, Forming)
-    assert [("b", True)] == [(other.peer.name, forming.now - other.at < 1) for other in forming.answered]
+    forming = made.answer("a", GetFormationStatus())
+    assert isinstance(forming, FormationStatus)
+    assert [("b", True)] == [
+        (other.peer.name, forming.now - other.at < 1) for other in forming.unformed_peers
+    ]
     made.answer("b", SetWaitReason("waiting for a"))
     assert "waiting for a" == made.status("b").why_not_ready
 
@@ -496,8 +498,8 @@ def test_a_daemon_that_is_first_forms_at_once(cluster: MakeCluster, make_pool: M
     assert status.ready
     made.run(1)
     assert made.status("b").ready
-    formed = made.answer("a", GetForming())
-    assert ((), 1) == (formed.answered, formed.others_alive)
+    formed = made.answer("a", GetFormationStatus())
+    assert ((), 1) == (formed.unformed_peers, formed.others_alive)
 
 
 def test_a_seed_does_not_count_as_outside_a_cluster(cluster: MakeCluster) -> None:
@@ -507,10 +509,10 @@ def test_a_seed_does_not_count_as_outside_a_cluster(cluster: MakeCluster) -> Non
     made.add("b", join="a", seeds="b,d")
     made.add("c", join="a")
     made.run(1)
-    forming = made.answer("a", GetForming())
+    forming = made.answer("a", GetFormationStatus())
 
-    assert isinstance(forming, Forming)
-    assert ["c"] == [other.peer.name for other in forming.answered]
+    assert isinstance(forming, FormationStatus)
+    assert ["c"] == [other.peer.name for other in forming.unformed_peers]
 
 
 @pytest.mark.slow

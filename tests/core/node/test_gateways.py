@@ -24,7 +24,7 @@ FIRST = Gateways("net", first=True)
 def given(cluster: Cluster, key: str, request: Allocate) -> list[str]:
     """The addresses of a key at daemon a, as text."""
     allocation = cluster.allocate("a", key, request)
-    return [format_address(assigned.family, assigned.range.start) for assigned in allocation.given]
+    return [format_address(assigned.family, assigned.range.start) for assigned in allocation.client_addresses]
 
 
 def kept(cluster: Cluster) -> list[str]:

@@ -169,8 +169,8 @@ def test_a_plan_of_leaving_changes_nothing(three: Cluster) -> None:
     three.run(1)
 
     assert (told.state, told.why, told.obstacles) == ("staying", "", ())
-    assert sum(gift.range.size for gift in told.gifts) == told.addresses > 80
-    assert sum(gift.allocations for gift in told.gifts) == 1
+    assert sum(gift.range.size for gift in told.transfers) == told.addresses > 80
+    assert sum(gift.allocations for gift in told.transfers) == 1
     assert three.ring("a", V4) == before
     leave(three, "a")
 

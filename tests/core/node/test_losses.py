@@ -143,8 +143,8 @@ def test_a_stateful_pod_that_moves_after_a_removal_is_no_loss() -> None:
     """A stateful pod that moves after a removal is no loss, because its name keeps the address."""
     it = formed("abc")
     request = Allocate("web", sticky=True, name="web-0")
-    had = it.allocate("c", "web", request).given
+    had = it.allocate("c", "web", request).client_addresses
     lose(it, "c", "a")
 
-    assert it.allocate("b", "web", request).given == had
+    assert it.allocate("b", "web", request).client_addresses == had
     assert losses(it) == []

@@ -14,7 +14,7 @@ from cni.framing import Call
 from cni.plugin import Plugin
 from ring.address import parse_address
 from support.cluster import MakeCluster, MakePool
-from weaveipam.core.protocol.keys import kept_key, shared_key
+from weaveipam.core.protocol.keys import idle_name_key, shared_key
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Release
 from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
 from weaveipam.core.protocol.requests.membership import DecisionProgress, RemovePeers
@@ -65,7 +65,10 @@ class Nodes:
             for node in "abc"
             if self.it.hosts[node].node is not None
             for allocation in self.it.answer(node, GetAllocations()).allocations
-            if any(assigned.family is family and number in assigned.range for assigned in allocation.given)
+            if any(
+                assigned.family is family and number in assigned.range
+                for assigned in allocation.client_addresses
+            )
         ]
 
     def fill(self, node: str) -> int:
@@ -233,7 +236,7 @@ async def test_a_lost_deletion_is_made_up_for(nodes: Nodes) -> None:
     assert [("a", KEY)] == nodes.holders(address)
     await nodes.delete("a", TARGET)
 
-    assert [("a", kept_key(NAME))] == nodes.holders(address)
+    assert [("a", idle_name_key(NAME))] == nodes.holders(address)
 
 
 async def test_a_moving_machine_gets_no_other_address(nodes: Nodes) -> None:
@@ -267,8 +270,8 @@ def test_a_reboot_ends_the_use_by_pods_of_the_host(nodes: Nodes) -> None:
         Allocate(f"cni/net/{pod}/eth0", sticky=True, sticky_name=NAME, shared=True, boot="1")
         for pod in (SOURCE, TARGET)
     )
-    given = nodes.it.allocate("a", first.key, first).given
-    assert given == nodes.it.allocate("b", second.key, second).given
+    given = nodes.it.allocate("a", first.key, first).client_addresses
+    assert given == nodes.it.allocate("b", second.key, second).client_addresses
     nodes.it.crash("a")
     nodes.it.start("a")
     nodes.it.run(1)
@@ -277,7 +280,7 @@ def test_a_reboot_ends_the_use_by_pods_of_the_host(nodes: Nodes) -> None:
 
     assert [KEY] == [allocation.key for allocation in released.allocations]
     held = nodes.it.answer("b", GetAllocations()).allocations
-    assert [(KEY, given)] == [(allocation.key, allocation.given) for allocation in held]
+    assert [(KEY, given)] == [(allocation.key, allocation.client_addresses) for allocation in held]
 
 
 @pytest.mark.parametrize("target", ["a", "b"])

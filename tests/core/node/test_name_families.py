@@ -30,14 +30,18 @@ def test_a_sticky_pod_follows_an_added_and_a_removed_family(cluster: MakeCluster
         assert isinstance(answer, Allocated), answer
         return answer
 
-    (first,) = recreate("a").allocation.given
+    (first,) = recreate("a").allocation.client_addresses
     assert isinstance(made.answer("a", ChangePool("pods", SINGLE, DUAL)), PoolChanged)
     made.run(2)
     dual = recreate("b")
-    assert (first, Family.V6, ()) == (dual.allocation.given[0], dual.allocation.given[1].family, dual.lost)
-    assert dual.allocation.given == recreate("c").allocation.given
+    assert (first, Family.V6, ()) == (
+        dual.allocation.client_addresses[0],
+        dual.allocation.client_addresses[1].family,
+        dual.lost,
+    )
+    assert dual.allocation.client_addresses == recreate("c").allocation.client_addresses
 
     assert isinstance(made.answer("a", ChangePool("pods", DUAL, DRAINING)), PoolChanged)
     made.run(2)
-    assert (first,) == recreate("a").allocation.given
+    assert (first,) == recreate("a").allocation.client_addresses
     assert isinstance(made.answer("a", ChangePool("pods", DRAINING, SINGLE)), PoolChanged)

@@ -63,7 +63,7 @@ def test_all_daemons_need_it_at_once(cluster: MakeCluster, make_pool: MakePool, 
     made.run(2)
 
     assert all(isinstance(made.responses.get(number), Allocated) for number in (*pods, *keys))
-    assert len({made.responses[number].allocation.given for number in keys}) == 1
+    assert len({made.responses[number].allocation.client_addresses for number in keys}) == 1
 
 
 def test_the_refusal_says_that_a_decision_is_missing(three: Cluster) -> None:
@@ -114,9 +114,9 @@ def test_an_operators_pool_takes_its_place(three: Cluster) -> None:
     three.start("a")
     three.run(3)
     assert pools_at(three, "a") == ["names", "p", "v"]
-    assert three.allocate("a", "db", sticky("db")).given == first.given
+    assert three.allocate("a", "db", sticky("db")).client_addresses == first.client_addresses
     three.answer("a", Release("db"))
-    assert three.allocate("c", "db", sticky("db")).given == first.given
+    assert three.allocate("c", "db", sticky("db")).client_addresses == first.client_addresses
     assert not any(three.answer(name, GetCheck()).problems for name in "abc")
     assert "still in use: a name at c by db" in three.answer("b", ChangePool("names", OWN, None)).detail
 

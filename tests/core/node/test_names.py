@@ -59,13 +59,15 @@ def sticky(key: str, name: str = "db-0", *wants: Want, wait_s: float = 8.0) -> A
 
 def given(it: Cluster, node: str, request: Allocate) -> tuple[int, ...]:
     """The addresses that a request gets at a node."""
-    return tuple(assigned.range.start for assigned in it.allocate(node, request.key, request).given)
+    return tuple(
+        assigned.range.start for assigned in it.allocate(node, request.key, request).client_addresses
+    )
 
 
 def used(it: Cluster, key: str, nodes: Collection[str] = NODES) -> list[tuple[str, tuple[int, ...]]]:
     """The nodes where a key has addresses, and these."""
     return [
-        (node, tuple(assigned.range.start for assigned in allocation.given))
+        (node, tuple(assigned.range.start for assigned in allocation.client_addresses))
         for node in nodes
         for allocation in it.answer(node, GetAllocations()).allocations
         if allocation.key == key
@@ -395,7 +397,7 @@ def test_names_keep_their_addresses_under_loss_and_crashes(
             it.start(node)
             it.run(10)
         if isinstance(answer, Allocated):
-            held = tuple(assigned.range.start for assigned in answer.allocation.given)
+            held = tuple(assigned.range.start for assigned in answer.allocation.client_addresses)
             assert had.setdefault(name, held) == held
             it.answer(node, Release(f"pod-{turn}"), wait_s=30.0)
     assert len(had) == len(set(had.values())) > 0
@@ -421,7 +423,7 @@ def test_a_name_gets_no_address_of_a_pool_for_other_nodes(cluster: MakeCluster, 
     it.answer("a", Release("pod-1"))
     answer = it.answer("b", Allocate("pod-2", name="db-0", sticky=True))
 
-    assert isinstance(answer, Refusal) or "zb" == answer.allocation.given[0].pool
+    assert isinstance(answer, Refusal) or "zb" == answer.allocation.client_addresses[0].pool
 
 
 ZONES = (("a", "10.0.0.0/26"), ("b", "10.1.0.0/26"))

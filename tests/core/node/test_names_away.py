@@ -11,7 +11,7 @@ import pytest
 from support.cluster import Cluster, messages, pool
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.decisions import NameRecord
-from weaveipam.core.protocol.keys import kept_key
+from weaveipam.core.protocol.keys import idle_name_key
 from weaveipam.core.protocol.messages.names import NameRequest
 from weaveipam.core.protocol.messages.transfer import Grant
 from weaveipam.core.protocol.messages.voting import Prepare, Promise
@@ -56,7 +56,7 @@ def ask(it: Cluster, daemon: str, request: Allocate) -> Any:
 def address(answer: Any) -> int:
     """Returns the address in a response, which must have one."""
     assert isinstance(answer, Allocated), answer
-    return answer.allocation.given[0].range.start
+    return answer.allocation.client_addresses[0].range.start
 
 
 def records(it: Cluster, daemon: str) -> list[NameRecord]:
@@ -229,7 +229,7 @@ def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
     assert ask(it, "b", sticky("db", "next")).reason is Reason.IN_USE
     it.answer("e", Release(key="pod/db"))
     assert address(ask(it, "b", sticky("db", "next"))) == had
-    assert [record.kept and record.kept.key for record in records(it, "a")] == [kept_key("db")]
+    assert [record.kept and record.kept.key for record in records(it, "a")] == [idle_name_key("db")]
 
 
 def test_a_key_from_before_the_upgrade_ends_its_record() -> None:

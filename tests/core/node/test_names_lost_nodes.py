@@ -10,7 +10,7 @@ import pytest
 from ring.address import Family, Range
 from support.cluster import Cluster, messages, pool
 from weaveipam.core.protocol.effects import Send
-from weaveipam.core.protocol.keys import KEPT, kept_key
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, idle_name_key
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.messages.names import NameAction, NameRequest
 from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
@@ -51,7 +51,7 @@ def sticky(name: str, key: str = "pod", exactly: int | None = None) -> Allocate:
 
 def given(it: Cluster, daemon: str, request: Allocate) -> int:
     """The address that a request gets."""
-    return it.allocate(daemon, request.key, request).given[0].range.start
+    return it.allocate(daemon, request.key, request).client_addresses[0].range.start
 
 
 def stopped(it: Cluster, daemon: str, name: str) -> int:
@@ -63,7 +63,7 @@ def stopped(it: Cluster, daemon: str, name: str) -> int:
 
 def release(it: Cluster, daemon: str, name: str) -> Any:
     """Returns the response to the release of a name."""
-    return it.answer(daemon, Release(kept_key(name)))
+    return it.answer(daemon, Release(idle_name_key(name)))
 
 
 def remove(it: Cluster, lost: str, at: str, survivors: str | None = None) -> None:
@@ -80,7 +80,7 @@ def kept(it: Cluster) -> list[str]:
     """The names whose addresses running daemons keep."""
     running = [name for name, host in it.hosts.items() if host.node is not None]
     keys = (each.key for name in running for each in it.answer(name, GetAllocations()).allocations)
-    return sorted(key.removeprefix(KEPT) for key in keys if key.startswith(KEPT))
+    return sorted(key.removeprefix(IDLE_NAME_PREFIX) for key in keys if key.startswith(IDLE_NAME_PREFIX))
 
 
 def stored(it: Cluster, daemon: str, kind: str) -> int:
@@ -164,7 +164,7 @@ def test_a_release_is_answered_when_the_electors_have_it(through: str) -> None:
     """A release is rejected until the electors have stored it, even via another daemon or after a crash."""
     it = formed()
     stopped(it, "b", "db")
-    request = Release(kept_key("db"))
+    request = Release(idle_name_key("db"))
 
     def answer() -> Any:
         if not through:
@@ -203,7 +203,7 @@ def test_a_name_that_begins_again_has_its_second_address() -> None:
     it = formed()
     stopped(it, "b", "db")
     it.crash("c")
-    it.ask("b", Release(kept_key("db")))
+    it.ask("b", Release(idle_name_key("db")))
     second = given(it, "b", sticky("db"))
     it.crash("b")
     it.start("c")
@@ -225,7 +225,10 @@ def test_a_name_survives_its_node_from_the_first_answer_on() -> None:
     it.run(2)
     remove(it, "b", "a")
 
-    assert given(it, "c", sticky("db", "next")) == it.responses[number].allocation.given[0].range.start
+    assert (
+        given(it, "c", sticky("db", "next"))
+        == it.responses[number].allocation.client_addresses[0].range.start
+    )
 
 
 def test_no_client_gets_addresses_that_the_electors_lack() -> None:
@@ -469,7 +472,9 @@ def test_an_idle_name_has_its_age_and_its_stateful_pod() -> None:
     it.answer("a", Release("pod/a"))
     remove(it, "c", at="a")
 
-    idle = [entry for name in "ab" for entry in it.answer(name, GetAllocations()).allocations if entry.waits]
+    idle = [
+        entry for name in "ab" for entry in it.answer(name, GetAllocations()).allocations if entry.is_idle
+    ]
     assert [(((IDLE_LABEL, "true"), tie), True)] * 2 == [
         (entry.labels, 1020 <= entry.since < 1040) for entry in idle
     ]

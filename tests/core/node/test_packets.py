@@ -101,7 +101,7 @@ def test_new_messages_are_dropped_only_for_older_peers(
     gossip = Gossip(ME, HERE, GossipSettings(), Random(1), 0.0)
     made = Packets(ME, HERE, wire, PacketSecurity(UNSEALED, b""), gossip)
     if speaks is not None:
-        made.read(wire.common.encode_packet(Header(bytes(8), Peer("you", 1), THERE, speaks), ()))
+        made.read(wire.previous.encode_packet(Header(bytes(8), Peer("you", 1), THERE, speaks), ()))
 
     sends = made.sends(THERE, [PLAIN, NEW, CHANGED, PLAIN], stream=stream)
 

@@ -134,7 +134,7 @@ def test_other_changes_pass_a_drain_at_the_same_daemon(three: Cluster, make_pool
     first = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=600), wait_s=3)
     assert PoolChanged(other) == it.answer("a", ChangePool("q", None, other, wait_s=2))
     it.run(2)
-    assert "q" == it.allocate("c", "mail").given[0].pool
+    assert "q" == it.allocate("c", "mail").client_addresses[0].pool
 
     second = it.ask("a", ChangePool("q", other, None, drain=True, wait_s=600), wait_s=10)
     assert isinstance(it.answer("c", Allocate("late", wait_s=1)), Refusal)

@@ -93,7 +93,9 @@ def test_a_restricted_pool_serves_only_the_pods_that_it_selects(cluster: MakeClu
 
     assert Reason.NOT_READY is made.answer("a", Allocate("k", wants=(want,), subject=unknown)).reason
     assert "shop is restricted" in made.answer("a", Allocate("k", wants=(want,), subject=guest)).detail
-    assert "shop" == made.allocate("a", "k", Allocate("k", wants=(want,), subject=shop)).given[0].pool
-    assert "general" == made.allocate("a", "m", Allocate("m", subject=unknown)).given[0].pool
+    assert (
+        "shop" == made.allocate("a", "k", Allocate("k", wants=(want,), subject=shop)).client_addresses[0].pool
+    )
+    assert "general" == made.allocate("a", "m", Allocate("m", subject=unknown)).client_addresses[0].pool
     both = Allocate("n", wants=(Want(pools=("shop", "general")),), subject=guest)
-    assert "general" == made.allocate("a", "n", both).given[0].pool
+    assert "general" == made.allocate("a", "n", both).client_addresses[0].pool

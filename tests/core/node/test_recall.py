@@ -37,7 +37,7 @@ def two(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 
 def give(made: Cluster, name: str, key: str, *, cluster_wide: bool = False) -> tuple[Assigned, ...]:
     """The addresses of a durable key."""
-    return made.allocate(name, key, Allocate(key, durable=True, cluster_wide=cluster_wide)).given
+    return made.allocate(name, key, Allocate(key, durable=True, cluster_wide=cluster_wide)).client_addresses
 
 
 def free(made: Cluster, name: str, key: str) -> None:
@@ -49,7 +49,7 @@ def held(made: Cluster, names: str) -> dict[str, tuple[Assigned, ...]]:
     """The addresses of each key at some daemons. No key is at two of them."""
     found = [each for name in names for each in made.answer(name, GetAllocations()).allocations]
     assert len({each.key for each in found}) == len(found)
-    return {each.key: each.given for each in found}
+    return {each.key: each.client_addresses for each in found}
 
 
 def restore(made: Cluster, name: str, disk: dict[RecordKey, bytes]) -> None:

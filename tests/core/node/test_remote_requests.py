@@ -15,7 +15,7 @@ from weaveipam.core.protocol.messages.remote import RemoteResponse
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released
-from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished
+from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
@@ -49,7 +49,7 @@ def found(answers: MemberResponses) -> list[tuple[str, str]]:
 
 def query_of(allocation: Any) -> GetAllocations:
     """A request for whatever has the address of an allocation."""
-    (given,) = allocation.given
+    (given,) = allocation.client_addresses
     return GetAllocations(network="default", address=(given.family, given.range.start))
 
 
@@ -154,7 +154,7 @@ def test_a_range_is_listed_by_its_owners(three: Cluster) -> None:
     """Only a range's owners are asked, and each lists exactly the allocations in the range, page by page."""
     for index in range(4):
         three.allocate("b", f"k{index}")
-    last = three.allocate("b", "last").given[0].range
+    last = three.allocate("b", "last").client_addresses[0].range
     three.allocate("c", "elsewhere")
     query = GetAllocations(within=(Family.V4, Range(last.start - 2, last.stop)), limit=2)
 
@@ -263,13 +263,13 @@ def test_an_address_without_owner(three: Cluster) -> None:
 def test_vanished_pods_are_in_the_report_of_their_member(three: Cluster) -> None:
     """A member's report lists its latest vanished pods, without the keys that were released since."""
     three.allocate("a", "cni/net/c1/eth0")
-    here = three.answer("a", ReportVanished(("cni/net/c1/eth0", "cni/net/c2/eth0")))
+    here = three.answer("a", ReportPodMismatches(("cni/net/c1/eth0", "cni/net/c2/eth0")))
     assert isinstance(here, Check)
     (answer,) = [each for each in ask(three, "c", GetReport(check=True)).responses if each.peer.name == "a"]
 
     assert ["pod-gone"] == [problem.kind for problem in here.problems]
     assert here.problems == answer.response.problems  # type: ignore[union-attr]
-    assert Check(()) == three.answer("a", ReportVanished(()))
+    assert Check(()) == three.answer("a", ReportPodMismatches(()))
 
 
 def test_all_members_report(three: Cluster) -> None:

@@ -57,13 +57,13 @@ def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, re
     give_to_another(it, old)
     it.start("c")
     it.run(10)
-    assert it.answer("c", GetConflicts()).twice
+    assert it.answer("c", GetConflicts()).duplicates
     assert address_of(it.answer("c", Lookup(key="box")).allocation) == old, "its user may still run"
     new = address_of(it.allocate("c", "box", request_))
     it.run(5)
 
     assert new != old
-    assert not it.answer("c", GetConflicts()).twice
+    assert not it.answer("c", GetConflicts()).duplicates
     held = [
         address_of(allocation)
         for name in "abc"

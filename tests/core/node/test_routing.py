@@ -86,8 +86,8 @@ def test_owner_and_user_report_a_lent_address(three: Cluster, make_pool: MakePoo
     """Owner and user both report a lent address until its release, or each would route it to the other."""
     three.answer("a", ChangePool("names", None, make_pool("names", "100::/64")))
     asked = Allocate("pod", sticky=True, sticky_name="vm", shared=True)
-    (given,) = three.allocate("b", "pod", asked).given
-    assert (given,) == three.allocate("a", "pod", asked).given
+    (given,) = three.allocate("b", "pod", asked).client_addresses
+    assert (given,) == three.allocate("a", "pod", asked).client_addresses
     lent = {
         name: [(member.name, member.lent) for member in routing(three, name).members if member.lent]
         for name in "abc"

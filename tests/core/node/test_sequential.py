@@ -16,7 +16,7 @@ from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
     GrantAck,
-    PieceFindings,
+    PieceAvailability,
     SpaceRefusal,
     SpaceRequest,
 )
@@ -62,7 +62,7 @@ def released(made: Cluster, at: str, key: str) -> None:
 
 def said(made: Cluster, since: int) -> Counter[str]:
     """The number of messages of each kind that transfer addresses, without repeats."""
-    kinds = (SpaceRequest, PieceFindings, SpaceRefusal, Grant, GrantAck)
+    kinds = (SpaceRequest, PieceAvailability, SpaceRefusal, Grant, GrantAck)
     messages = [
         message
         for _, send in made.sent[since:]
@@ -261,7 +261,7 @@ def test_the_messages_with_many_owners(cluster: MakeCluster, make_pool: MakePool
     assert made.now - begun < 0.008
     made.run(0.2)
 
-    answered = {"PieceFindings": 5, "Grant": 1, "GrantAck": 1}
+    answered = {"PieceAvailability": 5, "Grant": 1, "GrantAck": 1}
     assert dict(said(made, since)) == {"SpaceRequest": 6} | answered
 
 

@@ -202,9 +202,12 @@ def test_a_split_ends_and_reports_the_address_that_was_given_twice(seed: int, fu
         it.answer("c", ChangeNetwork(f"net-{index}", exists=True))
     meet(it)
 
-    assert mail.given[0].range == it.answer("a", Lookup(key="web")).allocation.given[0].range
+    assert (
+        mail.client_addresses[0].range
+        == it.answer("a", Lookup(key="web")).allocation.client_addresses[0].range
+    )
     assert mail == it.answer("c", Lookup(key="mail")).allocation
-    assert all(it.answer(name, GetConflicts()).twice for name in "ac")
+    assert all(it.answer(name, GetConflicts()).duplicates for name in "ac")
 
 
 @pytest.mark.parametrize("seed", range(2))

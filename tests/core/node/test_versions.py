@@ -157,7 +157,7 @@ def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> Non
     for version in range(2, 256):
         wire = Wire(Schema(version))
         header = Header(bytes(8), before.peer._replace(name="x"), Endpoint("x", 1), version)
-        effects = node.receive(wire.own.encode_packet(header, ()), header.endpoint, made.now)
+        effects = node.receive(wire.current.encode_packet(header, ()), header.endpoint, made.now)
         is_answered = version in {WIRE_VERSION - 2, WIRE_VERSION + 1}
         assert is_answered or all(isinstance(effect, Report | HangUp) for effect in effects)
 

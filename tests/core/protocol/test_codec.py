@@ -285,16 +285,16 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
     transfer.CordonNotice: st.builds(transfer.CordonNotice, st.booleans()),
     transfer.CordonNoticeAck: st.builds(transfer.CordonNoticeAck, st.booleans()),
     profiles.Profile: st.builds(profiles.Profile, PEER, U64, st.binary()),
-    profiles.ProfileNews: st.builds(
-        profiles.ProfileNews, st.builds(profiles.Profile, PEER, U64, st.binary())
+    profiles.ProfileUpdate: st.builds(
+        profiles.ProfileUpdate, st.builds(profiles.Profile, PEER, U64, st.binary())
     ),
     voting.Candidacy: st.builds(voting.Candidacy, st.text(max_size=8), st.booleans(), st.booleans()),
     voting.CandidacyQuery: st.builds(voting.CandidacyQuery, st.booleans()),
     voting.NamePageQuery: st.builds(voting.NamePageQuery, U64, U64),
     voting.NamePage: st.builds(voting.NamePage, U64, U64, st.just(()), st.just(()), st.booleans()),
     voting.Listing: st.builds(voting.Listing, U64, st.builds(decisions.Ballot, U64, U64, PEER)),
-    voting.ConfigSum: st.builds(voting.ConfigSum, U64, U64, st.booleans()),
-    profiles.ProfileSum: st.builds(profiles.ProfileSum, U64),
+    voting.ConfigSummary: st.builds(voting.ConfigSummary, U64, U64, st.booleans()),
+    profiles.ProfileSummary: st.builds(profiles.ProfileSummary, U64),
     profiles.ProfileQuery: st.builds(profiles.ProfileQuery, st.lists(U64).map(tuple)),
     transfer.PieceSurvey: FAMILY.flatmap(
         lambda f: st.builds(
@@ -305,9 +305,9 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
             some(span(f)).map(lambda spans: spans[: transfer.PIECES_MAX]),
         )
     ),
-    transfer.PieceFindings: FAMILY.flatmap(
+    transfer.PieceAvailability: FAMILY.flatmap(
         lambda f: st.builds(
-            transfer.PieceFindings, U64, some(span(f)).map(lambda spans: spans[: transfer.PIECES_MAX])
+            transfer.PieceAvailability, U64, some(span(f)).map(lambda spans: spans[: transfer.PIECES_MAX])
         )
     ),
     transfer.PieceRequest: FAMILY.flatmap(
@@ -506,7 +506,7 @@ class TestPackets:
             "92a66e6f64652d32030b90c2"  # target, fingerprint, hints, and that it is a datagram
         )
 
-        assert expected == codec.Dialect(codec.SCHEMA, 2).encode_packet(HERE, [PING]).hex()
+        assert expected == codec.PacketCodec(codec.SCHEMA, 2).encode_packet(HERE, [PING]).hex()
 
     def test_wide_addresses(self) -> None:
         """The last IPv6 address and its successor are encoded as bytes."""
@@ -653,7 +653,7 @@ class Fresh:
 
 
 TABLES = {1: membership.Ping, 4: membership.Rumour, 100: Grown, 101: Fresh}
-GROWTH = {**fields.versions_of(Grown, Fresh), "Header.speaks": 2}
+GROWTH = {**fields.versions_of(Grown, Fresh), "Header.max_version": 2}
 WIRES = {version: codec.Wire(codec.Schema(version, TABLES, GROWTH)) for version in (1, 2, 3, 4)}
 """Successive releases. They have the same tables, but no release uses a later version."""
 FULL: Any = Grown(Inside("a", 1), (Inside("b", 2), Inside("c")), Inside("d", 4), 8)
@@ -673,13 +673,13 @@ class TestVersions:
     )
     def test_what_a_version_lacks_is_left_out(self, version: int, expected: list[object]) -> None:
         """A message has exactly the fields of its version, at every depth."""
-        assert expected == msgpack.unpackb(WIRES[version].own.encode_message(FULL))
-        assert expected == msgpack.unpackb(WIRES[version + 1].common.encode_message(FULL))
+        assert expected == msgpack.unpackb(WIRES[version].current.encode_message(FULL))
+        assert expected == msgpack.unpackb(WIRES[version + 1].previous.encode_message(FULL))
 
     def test_the_version_before_has_the_same_bytes(self) -> None:
         """A release encodes the previous wire version exactly as the previous release did."""
         for version in (2, 3, 4):
-            newer, older = WIRES[version].common, WIRES[version - 1].own
+            newer, older = WIRES[version].previous, WIRES[version - 1].current
 
             assert older.encode_packet(HERE, [FULL, PING]) == newer.encode_packet(HERE, [FULL, PING])
 
@@ -687,10 +687,10 @@ class TestVersions:
         """A message encodes to no bytes in a version that does not have it."""
         wire = WIRES[3]
 
-        assert wire.common.encode_message(FRESH) == b""
-        assert wire.common.encoded_size(FRESH) == 0
-        assert (HERE, (PING,)) == wire.decode_packet(wire.common.encode_packet(HERE, [FRESH, PING]))
-        assert (HERE, (FRESH, PING)) == wire.decode_packet(wire.own.encode_packet(HERE, [FRESH, PING]))
+        assert wire.previous.encode_message(FRESH) == b""
+        assert wire.previous.encoded_size(FRESH) == 0
+        assert (HERE, (PING,)) == wire.decode_packet(wire.previous.encode_packet(HERE, [FRESH, PING]))
+        assert (HERE, (FRESH, PING)) == wire.decode_packet(wire.current.encode_packet(HERE, [FRESH, PING]))
 
     def test_missing_fields_of_a_version_have_defaults(self) -> None:
         """
@@ -698,7 +698,7 @@ class TestVersions:
 
         If they are present anyway, they are read, because the version byte may be damaged.
         """
-        told: Any = WIRES[3].decode_packet(WIRES[2].own.encode_packet(HERE, [FULL]))[1]
+        told: Any = WIRES[3].decode_packet(WIRES[2].current.encode_packet(HERE, [FULL]))[1]
         later = packet(RAW_HEADER, [100, ["a", 1], [["b", 2]], ["d", 4], 8], version=2)
 
         assert (Grown(Inside("a"), (Inside("b"), Inside("c")), Inside("d"), 8),) == told
@@ -713,9 +713,9 @@ class TestVersions:
         wire = codec.Wire(schema)
         usual: Any = Grown(Inside("a"), (), Inside("d"))
 
-        assert wire.common.encode_message(FULL) == b""
-        assert wire.own.encode_message(FULL)
-        assert wire.common.encode_message(usual)
+        assert wire.previous.encode_message(FULL) == b""
+        assert wire.current.encode_message(FULL)
+        assert wire.previous.encode_message(usual)
 
     def test_versions_have_separate_caches(self) -> None:
         """The bytes of one version are not used for another one."""
@@ -723,15 +723,15 @@ class TestVersions:
         wire = codec.Wire(codec.Schema(2, {4: membership.Rumour}, {"Rumour": 2}))
         raw = [4, ["node-1", 1 << 60], ["192.0.2.1", 6784], 0, 9, ""]
         for _ in range(2):
-            assert raw == msgpack.unpackb(wire.own.encode_message(rumour))
-            assert wire.common.encode_message(rumour) == b""
+            assert raw == msgpack.unpackb(wire.current.encode_message(rumour))
+            assert wire.previous.encode_message(rumour) == b""
             assert (HERE, (rumour,)) == wire.decode_packet(packet(RAW_HEADER, raw, version=2))
 
     @pytest.mark.parametrize(("ours", "theirs"), [(1, 2), (1, 3), (2, 3), (3, 1), (4, 1), (4, 2)])
     def test_an_unsupported_version_has_a_sender(self, ours: int, theirs: int) -> None:
         """A packet of an unsupported version is rejected, but its header can be read."""
         header = Header(bytes(8), ME, HERE.endpoint, theirs)
-        sent = WIRES[theirs].own.encode_packet(header, [FULL])
+        sent = WIRES[theirs].current.encode_packet(header, [FULL])
         with pytest.raises(
             codec.VersionError, match=f"^wire version {theirs} is not supported; this daemon supports"
         ) as refused:
@@ -823,7 +823,7 @@ class TestHostilePackets:
         """
         content = bytearray(whole)
         content[data.draw(st.integers(0, len(content) - 1))] ^= 1 << data.draw(st.integers(0, 7))
-        if content[0] == codec.WIRE.common.version:
+        if content[0] == codec.WIRE.previous.version:
             assert codec.decode_packet(bytes(content)) == codec.decode_packet(whole)
             return
         with pytest.raises(PeerError):
@@ -944,7 +944,7 @@ class TestRecords:
         config = decisions.ClusterConfig(1, (), (), kept=kept)
 
         sent = fields.codec_of(decisions.Command).encode(decisions.Command((), (), (), kept=kept))
-        stored = fields.codec_of(decisions.ClusterConfig, fields.Style(terse=True)).encode(config)
+        stored = fields.codec_of(decisions.ClusterConfig, fields.Style(omits_defaults=True)).encode(config)
 
         assert sent[-2] is stored[-1]  # `absent` follows, and is not stored
         later = records.ConfigRecord(decisions.ClusterConfig(2, (), (), kept=other))

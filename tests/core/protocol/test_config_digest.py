@@ -9,7 +9,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from support.cluster import pool
-from weaveipam.core.protocol.config_digest import PoolSum, config_digest
+from weaveipam.core.protocol.config_digest import PoolDigestSum, config_digest
 from weaveipam.core.protocol.decisions import ClusterConfig, Removal
 from weaveipam.core.protocol.values import HeldBlock, RingId, RingRuns
 
@@ -34,10 +34,10 @@ CONFIG = ClusterConfig(5, (A,), (P,))
 )
 def test_another_result_has_another_digest(other: ClusterConfig) -> None:
     """A different configuration has a different digest, regardless of the pools that were hashed before."""
-    digest = config_digest(other, PoolSum())
+    digest = config_digest(other, PoolDigestSum())
 
-    assert digest != config_digest(CONFIG, PoolSum())
-    assert digest == config_digest(other, PoolSum().of((Q,)).of(CONFIG.pools))
+    assert digest != config_digest(CONFIG, PoolDigestSum())
+    assert digest == config_digest(other, PoolDigestSum().of((Q,)).of(CONFIG.pools))
 
 
 def test_the_digest_stays_the_same_in_all_releases() -> None:
@@ -45,4 +45,4 @@ def test_the_digest_stays_the_same_in_all_releases() -> None:
     block = HeldBlock("a", P.ranges[0].family, P.ranges[0].range)
     marked = replace(CONFIG, pools=(replace(P, keeps_families=True, held_blocks=(block,)),))
 
-    assert {12467018334408676763} == {config_digest(config, PoolSum()) for config in (CONFIG, marked)}
+    assert {12467018334408676763} == {config_digest(config, PoolDigestSum()) for config in (CONFIG, marked)}

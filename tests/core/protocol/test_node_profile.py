@@ -12,9 +12,9 @@ from weaveipam.core.protocol.node_profile import (
     Link,
     NodeProfile,
     ProbeResults,
-    content_of,
-    document_of,
+    encode_profile,
     profile_from_document,
+    profile_to_document,
 )
 
 ADDRESS = ip_address("192.0.2.9")
@@ -29,11 +29,11 @@ def test_it_is_read_as_it_was_written() -> None:
     )
     node = node._replace(is_holding=True, held=frozenset({ADDRESS}), probe_results=probe_results)
     node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True)
-    document = json.loads(json.dumps(document_of(node)))
+    document = json.loads(json.dumps(profile_to_document(node)))
     document["links"][0].append("later")
 
     assert node == profile_from_document({**document, "later": 1})
-    assert {} == document_of(NodeProfile())
+    assert {} == profile_to_document(NodeProfile())
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_a_large_host_keeps_its_uplink() -> None:
     crowded = UPLINK._replace(addresses=tuple(ip_interface(f"192.0.2.{n}/24") for n in range(1, 250)))
     others = [Link(f"vlan{n}", (ip_interface(f"10.0.{n}.1/24"),)) for n in range(250)]
 
-    content = content_of(NodeProfile((*others, crowded)), 2000)
+    content = encode_profile(NodeProfile((*others, crowded)), 2000)
 
     assert len(content) <= 2000
     assert UPLINK == profile_from_document(json.loads(content)).links[0]
@@ -65,4 +65,4 @@ def test_too_many_terms_cost_no_link() -> None:
     """
     node = NodeProfile((UPLINK,), terms={f"192.0.2.{n}": 2 for n in range(250)})
 
-    assert NodeProfile((UPLINK,)) == profile_from_document(json.loads(content_of(node, 2000)))
+    assert NodeProfile((UPLINK,)) == profile_from_document(json.loads(encode_profile(node, 2000)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ring.address import Family, Range
-from weaveipam.core.protocol.keys import is_shared, kept_key, shared_key
+from weaveipam.core.protocol.keys import idle_name_key, is_shared, shared_key
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -87,7 +87,13 @@ def _outcome(allocations: AllocationTable, asked: Collect) -> tuple[tuple[str, .
 
 @pytest.mark.parametrize(
     ("other", "expected"),
-    [(KEY, True), (kept_key("vm"), True), (shared_key("db"), False), (kept_key("db"), False), ("vm", False)],
+    [
+        (KEY, True),
+        (idle_name_key("vm"), True),
+        (shared_key("db"), False),
+        (idle_name_key("db"), False),
+        ("vm", False),
+    ],
 )
 def test_keys_of_one_name_are_no_conflict(other: str, expected: bool) -> None:
     """Two keys that share one name can have the same address without a conflict."""

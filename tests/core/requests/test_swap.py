@@ -41,8 +41,8 @@ def test_a_kept_address_is_used_once() -> None:
         AddressQuery(V4, (PoolSlice("red", V4),), (), 1),
     )
 
-    assert (kept.given[1], kept.given[0]) == reusable_addresses(kept, (red, blue))
-    assert (kept.given[0], None) == reusable_addresses(kept, (blue, blue))
+    assert (kept.client_addresses[1], kept.client_addresses[0]) == reusable_addresses(kept, (red, blue))
+    assert (kept.client_addresses[0], None) == reusable_addresses(kept, (blue, blue))
 
 
 def test_replaced_addresses_cool_down() -> None:

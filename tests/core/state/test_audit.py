@@ -5,7 +5,7 @@ from __future__ import annotations
 from ring.address import Family, Range
 from ring.ring import EMPTY, Peer
 from weaveipam.core.protocol.records import Lent
-from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
+from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit, unreachable_owners
@@ -56,13 +56,13 @@ def test_pods_that_are_gone_are_reported_until_their_release() -> None:
     Keys without addresses do not count.
     """
     local = made()
-    local.vanished = ReportVanished(("released", "k"))
+    local.vanished = ReportPodMismatches(("released", "k"))
     (problem,) = audit(local)
 
     assert "pod-gone" == problem.kind
     assert "seem to be gone: 0.0.0.1. " in problem.detail
     assert problem.detail.endswith(": weaveipam release --node me --address 0.0.0.1")
-    local.vanished = ReportVanished(("released",))
+    local.vanished = ReportPodMismatches(("released",))
     assert [] == audit(local)
 
 
@@ -70,7 +70,7 @@ def test_pods_without_an_allocation_are_reported() -> None:
     """Pods without an allocation are reported with each address, and with any key that also has it."""
     local = made()
     pods = (UnallocatedPod("shop/web", "0.0.0.9"), UnallocatedPod("shop/db", "0.0.0.1", "k"))
-    local.vanished = ReportVanished((), pods)
+    local.vanished = ReportPodMismatches((), pods)
     (problem,) = audit(local)
 
     assert "pod-unallocated" == problem.kind

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ring.address import Family
 from weaveipam.core.protocol.effects import Notify
-from weaveipam.core.protocol.notifications import InspectionWanted
+from weaveipam.core.protocol.notifications import InspectionRequested
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, Probe, ReportNetwork
 from weaveipam.core.state.inspections import INSPECTIONS_MAX, Inspections
 
@@ -15,8 +15,8 @@ def test_an_inspection_is_wanted_once_and_is_open_until_its_own_report() -> None
 
     steps = [step for asked in (first, first, second) for step in inspections.request(asked)]
     assert [step for step in steps if isinstance(step, Notify)] == [
-        Notify(InspectionWanted(first)),
-        Notify(InspectionWanted(second)),
+        Notify(InspectionRequested(first)),
+        Notify(InspectionRequested(second)),
     ]
     inspections.store_report(ReportNetwork(NodeNetwork(), (first,)))
     assert [False, True] == [inspections.is_open(asked) for asked in (first, second)]

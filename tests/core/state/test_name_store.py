@@ -52,6 +52,9 @@ def test_a_late_end_leaves_a_later_use_alone() -> None:
 def test_a_look_stores_nothing() -> None:
     """A lookup reports which names have a record, and stores nothing."""
     store = NameStore([record(2)])
-    looks = [NameEntry(1, NameAction.LOOK, record(0)), NameEntry(2, NameAction.LOOK, record(0, name="new"))]
+    looks = [
+        NameEntry(1, NameAction.LOOKUP, record(0)),
+        NameEntry(2, NameAction.LOOKUP, record(0, name="new")),
+    ]
 
     assert store.handle(looks) == ([], NameReply((1, 2), in_use=(1,)))

@@ -12,7 +12,7 @@ from weaveipam.core.protocol.effects import SendMessage, Step
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
     Need,
-    PieceFindings,
+    PieceAvailability,
     PieceRequest,
     PieceSurvey,
     RefusalReason,
@@ -81,7 +81,7 @@ class World:
         """Lets the owner reply that all its pieces are free."""
         survey = self.last.message
         assert isinstance(survey, PieceSurvey)
-        self.hear(self.requests.receive(YOU, PieceFindings(survey.request, survey.pieces), 0.0))
+        self.hear(self.requests.receive(YOU, PieceAvailability(survey.request, survey.pieces), 0.0))
 
     def refuse(self) -> None:
         """The owner refuses the last request."""

@@ -15,7 +15,7 @@ from weaveipam.core.protocol.effects import Persist, SendMessage, Step
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
     Need,
-    PieceFindings,
+    PieceAvailability,
     PieceRequest,
     PieceSurvey,
     RefusalReason,
@@ -105,7 +105,7 @@ def test_withheld_addresses_are_not_granted(donor: Donor, local: LocalState) -> 
     local.set_pools(POOLS, (RingRanges(V4, (Range(12, 14),)),), 1.0)
     survey = PieceSurvey(6, "blue", V4, (Range(0, 8), Range(8, 16)))
 
-    assert messages(donor.survey(HEADER, survey)) == [PieceFindings(6, (Range(0, 8),))]
+    assert messages(donor.survey(HEADER, survey)) == [PieceAvailability(6, (Range(0, 8),))]
     assert messages(donor.handle_piece_request(HEADER, REQUEST, 1.0)) == [
         SpaceRefusal(7, RefusalReason.NONE_FREE)
     ]
@@ -128,10 +128,10 @@ def test_a_block_in_which_a_reserved_address_is_in_use_is_not_given(members: Mem
 
 
 def test_sequential_pools_give_the_lowest_address(donor: Donor, local: LocalState) -> None:
-    """A sequential pool's owner grants its lowest address, no more than requested, and nothing for `LOOK`."""
+    """A sequential pool's owner grants its lowest address, only as requested, and nothing for `DRY_RUN`."""
     local.set_pools((replace(POOLS[0], order=Order.SEQUENTIAL),), (), 1.0)
-    asked = SpaceRequest(5, "blue", V4, (Range(3, 60),), 2, Need.LOOK)
-    assert messages(donor.handle_request(HEADER, asked, 1.0)) == [PieceFindings(5, (Range(4, 6),))]
+    asked = SpaceRequest(5, "blue", V4, (Range(3, 60),), 2, Need.DRY_RUN)
+    assert messages(donor.handle_request(HEADER, asked, 1.0)) == [PieceAvailability(5, (Range(4, 6),))]
     assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 32
 
     (grant,) = messages(donor.handle_request(HEADER, replace(asked, need=Need.FREE), 1.0))
@@ -146,7 +146,7 @@ def test_a_deleted_pool_has_no_pieces(donor: Donor, local: LocalState) -> None:
     local.set_pools((), (), 1.0)
     survey = PieceSurvey(6, "blue", V4, (Range(0, 8),))
 
-    assert messages(donor.survey(HEADER, survey)) == [PieceFindings(6, ())]
+    assert messages(donor.survey(HEADER, survey)) == [PieceAvailability(6, ())]
     assert messages(donor.handle_piece_request(HEADER, REQUEST, 1.0)) == [
         SpaceRefusal(7, RefusalReason.NONE_FREE)
     ]

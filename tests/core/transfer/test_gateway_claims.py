@@ -24,7 +24,7 @@ def all_others(cluster: Cluster, name: str) -> list[str]:
     """The addresses that clients without gateways get at a daemon, until the pool is exhausted."""
     found: list[str] = []
     while isinstance(answer := cluster.answer(name, Allocate(f"vm{len(found)}")), Allocated):
-        found.append(format_address(Family.V4, answer.allocation.given[0].range.start))
+        found.append(format_address(Family.V4, answer.allocation.client_addresses[0].range.start))
     return found
 
 

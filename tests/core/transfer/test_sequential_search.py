@@ -15,7 +15,7 @@ from weaveipam.core.protocol.effects import SendMessage, Step
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
     Need,
-    PieceFindings,
+    PieceAvailability,
     RefusalReason,
     SpaceRefusal,
     SpaceRequest,
@@ -68,7 +68,7 @@ class World:
 
     def find(self, asked: dict[str, SpaceRequest], name: str, address: int) -> None:
         """Lets an owner reply which address it would grant."""
-        found = PieceFindings(asked[name].request, (Range(address, address + 1),))
+        found = PieceAvailability(asked[name].request, (Range(address, address + 1),))
         self.requests.receive(Peer(name, 1), found, 0.0)
 
     def grant(self, asked: dict[str, SpaceRequest], name: str, address: int) -> None:
@@ -117,7 +117,7 @@ def test_many_owners_are_first_asked_what_they_would_give() -> None:
     looked = world.step()
     assert looked is not None
     assert list("abcd") == list(looked)
-    assert {Need.LOOK} == {space_request.need for space_request in looked.values()}
+    assert {Need.DRY_RUN} == {space_request.need for space_request in looked.values()}
     world.refuse(looked, "a")
     for name, start in (("b", 20), ("c", 30)):
         world.find(looked, name, start)

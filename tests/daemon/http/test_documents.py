@@ -16,12 +16,12 @@ from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, 
 from weaveipam.core.protocol.requests.conflicts import (
     Check,
     Conflicts,
-    Foreign,
+    DuplicateUse,
+    ForeignRange,
     KeyHolder,
-    LentOut,
+    LentRange,
     Problem,
     Resolution,
-    UsedTwice,
 )
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress, PlannedTransfer
 from weaveipam.core.protocol.requests.pools import NetworkChanged, Networks, NetworkView, PoolList, PoolUse
@@ -134,9 +134,9 @@ STATUS = Status(
     sealed=True,
     contested=6,
     foreign=7,
-    unadopted=8,
+    unprotected=8,
     lent=9,
-    twice=10,
+    duplicates=10,
 )
 RING = RingId("default", Family.V4)
 NINE = Range(9, 10)
@@ -273,9 +273,9 @@ ANSWERS: list[tuple[Response, object]] = [
     ),
     (
         Conflicts(
-            (Foreign(RING, NINE, "k", PEER, adopted=True),),
-            (LentOut(RING, NINE, HOLDER),),
-            (UsedTwice(RING, NINE, HOLDER, HOLDER),),
+            (ForeignRange(RING, NINE, "k", PEER, adopted=True),),
+            (LentRange(RING, NINE, HOLDER),),
+            (DuplicateUse(RING, NINE, HOLDER, HOLDER),),
         ),
         {
             "contested": [],
@@ -368,8 +368,8 @@ def test_every_document_is_described() -> None:
         type(answer).__name__ for answer, _ in ANSWERS if not validator.is_valid(response_document(answer))
     ]
 
-    # No route answers with `Forming`, and the handler adds `version` to a `RoutingView`.
-    assert set(unknown) <= {"Forming", "RoutingView"}
+    # No route answers with `FormationStatus`, and the handler adds `version` to a `RoutingView`.
+    assert set(unknown) <= {"FormationStatus", "RoutingView"}
 
 
 def test_a_time_limit_is_shown() -> None:

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from ring.ring import Peer
-from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
+from weaveipam.core.protocol.requests.status import FormationStatus, UnformedPeer
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.formation import (
     ALONE_S,
@@ -39,7 +39,7 @@ class Place:
 
     def __init__(self, entry: Entry | None, agents: tuple[Agent, ...] = BOTH, wanted: int | None = 2) -> None:
         self.formation = FormationPlanner(Random(1))
-        self.node = Forming(100.0, ME, HERE, "", 0, ())
+        self.node = FormationStatus(100.0, ME, HERE, "", 0, ())
         self.entry = entry
         self.agents = agents
         self.wanted = wanted
@@ -60,7 +60,7 @@ class Place:
 
     def answer(self, at: float) -> None:
         """Makes the other daemon reply that it is in no cluster."""
-        self.node = replace(self.node, answered=(UnformedPeer(OTHER, THERE, at),))
+        self.node = replace(self.node, unformed_peers=(UnformedPeer(OTHER, THERE, at),))
 
     def write(self, after_s: float = 0.0) -> Entry:
         """Returns the object that the next step writes, and stores it."""

@@ -12,7 +12,7 @@ from ring.ring import Peer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
-from weaveipam.core.protocol.requests.status import Forming
+from weaveipam.core.protocol.requests.status import FormationStatus
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.registration import keep_registered
 from weaveipam.kube.access import from_kubeconfig
@@ -38,7 +38,7 @@ async def test_a_new_node_or_identity_is_recorded(
 
     async def ask(_request: Request) -> Response:
         if peers:
-            return Forming(0.0, peers.pop(0), Endpoint("192.0.2.1", 6783), "", 0, ())
+            return FormationStatus(0.0, peers.pop(0), Endpoint("192.0.2.1", 6783), "", 0, ())
         done.set()
         return Refusal(Reason.NOT_READY, "the disk is full")
 

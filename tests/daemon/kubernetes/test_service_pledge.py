@@ -16,7 +16,12 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
-from weaveipam.core.protocol.requests.status import Forming, GetForming, GetServicePools, ServicePools
+from weaveipam.core.protocol.requests.status import (
+    FormationStatus,
+    GetFormationStatus,
+    GetServicePools,
+    ServicePools,
+)
 from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.daemon.kubernetes.service_pledge import ServicePledge
 from weaveipam.kube.service_ledger import UNRECORDED, Ledger, pledge_key
@@ -43,9 +48,9 @@ class Daemon:
 
     async def _ask(self, request: Any) -> Any:
         match request:
-            case GetForming():
-                unused: dict[str, Any] = {field.name: None for field in fields(Forming)}
-                return replace(Forming(**unused), peer=Peer("n1", 1))
+            case GetFormationStatus():
+                unused: dict[str, Any] = {field.name: None for field in fields(FormationStatus)}
+                return replace(FormationStatus(**unused), peer=Peer("n1", 1))
             case GetServicePools():
                 return ServicePools(tuple(self.pools), ())
             case GetAllocations():

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from ring.ring import Peer
-from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
+from weaveipam.core.protocol.requests.status import FormationStatus, UnformedPeer
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.formation import CountAgents, FormationPlanner, ListAgents, ReadEntry
 from weaveipam.daemon.kubernetes.waiting_reasons import (
@@ -20,13 +20,13 @@ from weaveipam.daemon.kubernetes.waiting_reasons import (
 )
 from weaveipam.kube.discovery import Agent, Entry
 
-ME = Forming(100.0, Peer("node-1", 7), Endpoint("192.0.2.1", 1), "", 0, ())
+ME = FormationStatus(100.0, Peer("node-1", 7), Endpoint("192.0.2.1", 1), "", 0, ())
 OTHER = UnformedPeer(Peer("node-2", 1), Endpoint("192.0.2.2", 1), 1e9)
 AGENTS = (Agent("node-1", ME.endpoint), Agent("node-2", OTHER.endpoint))
 CLUSTER = "0123456789abcdef"
 
 
-def told(entry: Entry | None, node: Forming = ME, waited_s: float = 0.0, wanted: int = 2) -> str:
+def told(entry: Entry | None, node: FormationStatus = ME, waited_s: float = 0.0, wanted: int = 2) -> str:
     """Returns the reason that a daemon reports, given this information from the API server."""
     formation = FormationPlanner(Random(1))
     for now in (node.now, node.now + waited_s):
@@ -69,7 +69,7 @@ def test_who_answered_a_moment_ago_is_not_named() -> None:
     """Daemons are polled repeatedly, and the reason names only those that do not respond."""
     third = Agent("node-3", Endpoint("192.0.2.3", 1))
     formation = FormationPlanner(Random(1))
-    heard = replace(ME, answered=(replace(OTHER, at=ME.now - 1),))
+    heard = replace(ME, unformed_peers=(replace(OTHER, at=ME.now - 1),))
     assert ReadEntry() == formation.next_step(heard)
     formation.entry_read(Entry("1"))
     assert ListAgents() == formation.next_step(heard)
@@ -82,7 +82,7 @@ def test_who_answered_a_moment_ago_is_not_named() -> None:
 
 def test_missing_addresses_are_counted() -> None:
     """The reason counts the pods without an address, such as those on hosts that are down."""
-    heard = replace(ME, answered=(OTHER,))
+    heard = replace(ME, unformed_peers=(OTHER,))
 
     assert "for 3 pods of DaemonSet kube-system/weaveipam to have an address; 2 have one" in told(
         Entry("1"), heard, wanted=3
@@ -107,7 +107,10 @@ def test_after_a_while_it_says_what_to_do(entry: Entry, waited_s: float, command
 def test_a_host_without_an_address_is_named_as_the_reason_after_an_earlier_cluster() -> None:
     """After an earlier cluster, the reason names a host without an address, which is awaited forever."""
     said = told(
-        Entry("1", ended=CLUSTER), replace(ME, answered=(OTHER,)), waited_s=10 * ADVICE_AFTER_S, wanted=3
+        Entry("1", ended=CLUSTER),
+        replace(ME, unformed_peers=(OTHER,)),
+        waited_s=10 * ADVICE_AFTER_S,
+        wanted=3,
     )
 
     assert "waiting for 3 pods of DaemonSet kube-system/weaveipam to have an address; 2 have one" in said

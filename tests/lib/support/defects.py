@@ -137,7 +137,7 @@ DEFECTS = (
     defect(
         "downgrade-unnoticed",
         "A peer that was downgraded is still sent messages of the newer version.",
-        Mutation(Versions.heard, "wire.common", "self.dialect(header.endpoint)"),
+        Mutation(Versions.heard, "wire.previous", "self.codec_for(header.endpoint)"),
         caught_by="convergence liveness claim",
         seed=1,
         scenario="rolling-upgrade",
@@ -368,7 +368,7 @@ DEFECTS = (
         Mutation(
             AllocationManager.release,
             "allocation.name and not (...)",
-            "allocation.durable and not allocation.waits",
+            "allocation.durable and not allocation.is_idle",
         ),
         caught_by="names",
         seed=3,

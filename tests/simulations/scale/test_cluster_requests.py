@@ -35,7 +35,7 @@ def test_a_look_up_takes_few_round_trips(nodes: int) -> None:
     first, last = [*fleet.hosts.values()][:: nodes - 1]
     fleet.network.quality = Quality(delay_s=DELAY_S, jitter_s=0.0)
     allocated, _ = ask(fleet, first, 1, Allocate("pod", durable=True))
-    (address,) = allocated.allocation.given
+    (address,) = allocated.allocation.client_addresses
     queries = (GetAllocations(address=(address.family, address.range.start)), GetAllocations(key="pod"))
     for number, query in enumerate(queries, 2):
         found, seconds = ask(fleet, last, number, AskMembers(query))

@@ -17,7 +17,7 @@ from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.records.listing import LIST_WAIT_S, Holders, list_records
 from weaveipam.client.silent_members import advice_for
 from weaveipam.client.sync_transport import target_of
-from weaveipam.core.protocol.keys import is_of_node
+from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_records
 
 REPLICAS_WAIT_S = 120.0
@@ -92,7 +92,7 @@ def _list_replicas(node: str) -> list[AllocationRecord]:
 
 def _durable_part(record: AllocationRecord) -> AllocationRecord | None:
     """Returns the part of an allocation that should outlive its host, or None if there is none."""
-    if is_of_node(record.key, record.node):  # a node allocates its tunnel addresses again when it starts
+    if is_node_key(record.key, record.node):  # a node allocates its tunnel addresses again when it starts
         return None
     # For a sticky name whose current user is not durable, keep only the name, as if the user had released it.
     if record.is_shared or (record.name and not record.durable and not record.is_idle):

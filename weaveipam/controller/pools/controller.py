@@ -29,7 +29,7 @@ from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import address_set, camel, object_name, pool_name, ranges_of, spec_of
 from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
-from weaveipam.core.protocol.name_pools import are_names
+from weaveipam.core.protocol.name_pools import are_name_addresses
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
@@ -145,7 +145,7 @@ class PoolController:
         The internal pools in which the daemons track sticky names get no WeavePool.
         """
         table = self._pools.tables.get(pool)
-        if table is not None and not self._index.of(pool) and not are_names(ranges_of(table)):
+        if table is not None and not self._index.of(pool) and not are_name_addresses(ranges_of(table)):
             key = ("", object_name(pool, is_taken=("", object_name(pool)) in self._objects.objects))
             self._missing[key] = pool
             self._queue.add(key)

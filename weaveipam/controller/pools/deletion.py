@@ -20,7 +20,7 @@ from weaveipam.controller.pool_cache import refusal_of, user_of
 from weaveipam.controller.pools.spec import pool_name
 from weaveipam.controller.pools.status import describe_usage
 from weaveipam.controller.pools.usage import PoolCounts
-from weaveipam.core.protocol.keys import is_of_node
+from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import NAMED_MAX, listed
 from weaveipam.kube.client import Kind, Object
@@ -93,7 +93,7 @@ class PoolDeletions:
                     return used  # too many to list, and they cannot all be the nodes' own addresses
                 allocations = (await daemon.listing(network=network, pool=pool)).allocations
                 if others := [
-                    user_of(each) for each in allocations if not is_of_node(each.key, each.node or "")
+                    user_of(each) for each in allocations if not is_node_key(each.key, each.node or "")
                 ]:
                     return f"still in use: {listed(others)}"
                 # Disable the pool, so that the nodes cannot allocate the addresses again.

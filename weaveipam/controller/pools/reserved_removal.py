@@ -12,7 +12,7 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.results import Allocation
 from weaveipam.controller.pool_cache import user_of
 from weaveipam.controller.pools.spec import AddressSet, Table, texts_of
-from weaveipam.core.protocol.keys import GATEWAY, is_of_node
+from weaveipam.core.protocol.keys import GATEWAY, is_node_key
 from weaveipam.core.protocol.wording import listed
 
 
@@ -46,4 +46,4 @@ async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> 
 
 
 def _is_node_allocation(allocation: Allocation) -> bool:
-    return is_of_node(allocation.key, allocation.node or "") or allocation.key.startswith(GATEWAY)
+    return is_node_key(allocation.key, allocation.node or "") or allocation.key.startswith(GATEWAY)

@@ -28,7 +28,7 @@ from weaveipam.controller.pools.spec import (
     texts_of,
     without,
 )
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, OF_SERVICES, SERVICES_LABEL
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES, SERVICES_LABEL
 from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.informer import Source
 from weaveipam.kube.service_ledger import NAME, PLEDGE, RANGES, UNRECORDED, Ledger, pledge_data, pledge_key
@@ -184,4 +184,4 @@ class ServiceLedger:
 def _holds_services(table: Table) -> bool:
     """Returns whether daemons pledge a pool. This mirrors `Pool.holds_services` for a pool definition."""
     labels = table.get("labels") or {}
-    return bool(table.get("services") or labels.get(SERVICES_LABEL)) or OF_SERVICES in labels.items()
+    return bool(table.get("services") or labels.get(SERVICES_LABEL)) or MANAGED_BY_SERVICES in labels.items()

@@ -661,7 +661,7 @@ def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Seque
     was_absent, absent = before.absent_since.keys(), after.absent_since.keys()
     notification = DecisionsApplied(
         absent_members=tuple(peer.name for peer in sorted(absent - was_absent)),
-        closed_members=tuple(peer.name for peer in sorted(set(after.closed).difference(before.closed))),
+        pending_removals=tuple(peer.name for peer in sorted(set(after.closed).difference(before.closed))),
         removed_members=tuple(peer.name for peer in removed),
         created_pools=tuple(name for name, old, _ in pools if old is None),
         changed_pools=tuple(
@@ -671,7 +671,7 @@ def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Seque
     )
     logged = {
         "absent": notification.absent_members,
-        "closed": notification.closed_members,
+        "closed": notification.pending_removals,
         "created": notification.created_pools,
         "changed": notification.changed_pools,
         "deleted": notification.deleted_pools,

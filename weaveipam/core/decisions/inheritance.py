@@ -66,7 +66,7 @@ def inherited_allocations(
     """
     if not gained:
         return {}
-    sent_places = {record_place(sent) for sent in local.grants.allocations() if not sent.waits}
+    sent_places = {record_place(sent) for sent in local.grants.allocations() if not sent.is_idle}
     # The loop visits every preserved allocation while clients wait, so it uses plain tuples and integers.
     bounds: dict[tuple[str, Family], list[int]] = {
         ring: [bound for part in ranges for bound in (part.start, part.stop)]
@@ -182,7 +182,7 @@ def inherit(local: LocalState, inherited: Iterable[tuple[Allocation, str]], now:
         if not can_adopt(local, allocation):
             if not _is_stored(local, allocation):
                 reports.append(lose_name(local, allocation))
-        elif allocation.waits:
+        elif allocation.is_idle:
             # The allocation is an idle sticky name. Its idle time starts now, because its pod may have been
             # running until the removal.
             idle = local.with_timestamp(allocation, now)

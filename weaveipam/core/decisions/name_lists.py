@@ -28,7 +28,7 @@ from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.name_pages import NamePages
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, NameRecord
 from weaveipam.core.protocol.effects import Persist, Step
-from weaveipam.core.protocol.fields import encode_ahead
+from weaveipam.core.protocol.fields import encode_in_advance
 from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
@@ -216,7 +216,9 @@ class NameLists:
                 yield from map(receiver.add, in_pages(names, self._page_size))
                 yield from receiver.finish(self._page_size)
             assert proposal.command is not None, "it was just chosen"
-            yield from ([] for _ in encode_ahead(proposal.command.kept, PAGES_PER_STEP * self._page_size))
+            yield from (
+                [] for _ in encode_in_advance(proposal.command.kept, PAGES_PER_STEP * self._page_size)
+            )
 
         lists.is_chosen = True
         lists.pages.work(

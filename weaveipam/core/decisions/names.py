@@ -238,7 +238,7 @@ class ObsoleteRecords:
 
     def __init__(self, config: ClusterConfig, pool_at: Callable[[RingId, int], object]) -> None:
         self._pool_at = pool_at
-        self._stated = config.stated
+        self._stated = config.statement_rings
         self._kept = set(map(_place_order, config.still_kept))
 
     def __call__(self, record: NameRecord) -> bool:

@@ -20,7 +20,7 @@ from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.messages.voting import Declined, Objection
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.protocol.values import MemberState
@@ -66,7 +66,9 @@ def describe_unreachable_owners(
     """Lists each unreachable owner with the addresses that a change waits for; empty if there is none."""
     sentences = []
     for owner in sorted(owners):
-        ranges = [range_in_words(span.ring.family, part) for span in owners[owner] for part in span.ranges]
+        ranges = [
+            describe_address_range(span.ring.family, part) for span in owners[owner] for part in span.ranges
+        ]
         sentences.append(
             f"{display_name(owner, membership)} is not responding, and may be using {listed(ranges)}"
         )

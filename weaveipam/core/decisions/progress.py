@@ -23,7 +23,7 @@ from weaveipam.core.decisions.obstacles import (
 )
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.messages.voting import AddressUse
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.membership_view import Advise, MembershipView, display_name, with_advice
 
@@ -180,7 +180,7 @@ def survivors_problem(proposal: Proposal | None) -> str:
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
     """Lists the addresses in use with their members and keys in a message; empty if there are none."""
     descriptions = [
-        f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
+        f"{describe_address_range(use.ring.family, use.range)} at {member.name} by {use.key}"
         for member in sorted(uses)
         for use in uses[member]
     ]

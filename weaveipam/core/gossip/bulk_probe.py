@@ -24,7 +24,7 @@ PINGS = 15
 PINGS_MAX = 2 * PINGS
 """The number of pings after which a probe gives up without a result, because too few of them counted."""
 
-DETOUR_EVERY = 5
+INDIRECT_PING_EVERY = 5
 """One in this many pings is also sent over TCP and through helpers, because UDP may be blocked."""
 
 
@@ -33,7 +33,7 @@ class _PingCounts:
     """How many pings a member has been sent, and how many of them count as unanswered."""
 
     sent: int = 0
-    counted: int = 0
+    unanswered: int = 0
 
 
 class BulkProbe:
@@ -84,10 +84,10 @@ class BulkProbe:
         dead = []
         for peer, pings in list(self._pings.items()):
             if is_connected and pings.sent:
-                pings.counted += 1
-            if pings.counted >= PINGS:
+                pings.unanswered += 1
+            if pings.unanswered >= PINGS:
                 dead.append(peer)
-            if pings.counted >= PINGS or pings.sent >= PINGS_MAX:
+            if pings.unanswered >= PINGS or pings.sent >= PINGS_MAX:
                 self.end(peer)
         return dead
 
@@ -106,6 +106,6 @@ class BulkProbe:
         # Most live members respond to the first ping, so it is sent only directly. The later indirect pings
         # are staggered by name, which spreads the TCP connections over the rounds.
         return [
-            (peer, pings.sent > 1 and (pings.sent + sum(peer.name.encode())) % DETOUR_EVERY == 0)
+            (peer, pings.sent > 1 and (pings.sent + sum(peer.name.encode())) % INDIRECT_PING_EVERY == 0)
             for peer, pings in self._pings.items()
         ]

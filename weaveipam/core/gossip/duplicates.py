@@ -42,7 +42,7 @@ from weaveipam.core.protocol.values import Endpoint
 
 QUERIES_MAX = 64
 """The most queries that await a reply. Beyond that, the oldest query is dropped."""
-HOLD_S = 12.0
+BLOCK_S = 12.0
 """Seconds for which a daemon does not serve clients after a member has reported a duplicate."""
 QUERY_INTERVAL_S = 1.0
 """The minimum seconds between two queries to an endpoint that appears to have this daemon's identity."""
@@ -176,7 +176,7 @@ class DuplicateIdentity:
         if self.serving:
             detail = f"{notice.identity} has the same name. Give it another --name"
             return self._report("name-in-use", notice.endpoint, detail, now) if notice.proved else []
-        self._blocked_until[header.sender] = now + HOLD_S
+        self._blocked_until[header.sender] = now + BLOCK_S
         self.may_be_duplicate = self.may_be_duplicate or notice.identity >= me
         if notice.identity == me:
             self.why = (
@@ -192,7 +192,7 @@ class DuplicateIdentity:
 
     def _wait_for_operator(self, endpoint: Endpoint, now: float) -> list[Step]:
         """Makes this process wait, because neither duplicate is serving or known to be the original."""
-        self._blocked_until[self._members.me.peer] = now + HOLD_S
+        self._blocked_until[self._members.me.peer] = now + BLOCK_S
         self.why = (
             f"the daemon at {endpoint} runs with a copy of this disk, so neither of them serves clients. "
             "Stop one, and give it another --name and its own --data-dir"

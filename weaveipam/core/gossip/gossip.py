@@ -151,8 +151,8 @@ class Gossip:
         """Sets the key, of at most 64 bytes, for the membership digests that members compare."""
 
         def digests(peer: Peer, endpoint: Endpoint, refutation: int) -> tuple[int, int]:
-            place, digest = codec.member_digest(peer, endpoint, refutation, key)
-            return place % PLACES, digest
+            bucket, digest = codec.member_digest(peer, endpoint, refutation, key)
+            return bucket % PLACES, digest
 
         self.member_digest = MemberDigest(self.members, digests)
 
@@ -200,21 +200,21 @@ class Gossip:
             queries = self.duplicates.query_endpoint(header.endpoint, now) if sender == me.peer else []
             return [*self._report_name_in_use(sender, header.endpoint, now), *queries]
         self._probe.bulk.heard(sender)
-        known = self.members.get(sender.name)
+        entry = self.members.get(sender.name)
         if (
-            known is not None
-            and known.present
-            and known.peer != sender
-            and not self.member_digest.holds(known, sender.name)
+            entry is not None
+            and entry.present
+            and entry.peer != sender
+            and not self.member_digest.holds(entry, sender.name)
         ):
-            self._drop(known)  # the entry is corrupt, and may name an identity that never existed
-            known = None
-        is_newer = known is not None and known.peer.incarnation < sender.incarnation
-        if known is None or (is_newer and self.duplicates.holder(header) is None):
+            self._drop(entry)  # the entry is corrupt, and may name an identity that never existed
+            entry = None
+        is_newer = entry is not None and entry.peer.incarnation < sender.incarnation
+        if entry is None or (is_newer and self.duplicates.holder(header) is None):
             return [*self._apply(Rumour(sender, header.endpoint, MemberState.ALIVE, 0), now)]
-        if (known.peer, known.endpoint, known.state) == (sender, header.endpoint, MemberState.ALIVE):
+        if (entry.peer, entry.endpoint, entry.state) == (sender, header.endpoint, MemberState.ALIVE):
             return []
-        return self._send_correction(header, known.rumour(), now)
+        return self._send_correction(header, entry.rumour(), now)
 
     def receive(
         self,
@@ -339,8 +339,8 @@ class Gossip:
         alive, rumour = self.members.alive(), self.members.me.rumour()
         self.member_digest.note(MemberChange(before, self.members.me))
         self._rumours.add(rumour)
-        chosen = self._rng.sample(alive, min(LEAVE_NOTICES, len(alive)))
-        return [SendMessage(member.endpoint, rumour) for member in chosen]
+        receivers = self._rng.sample(alive, min(LEAVE_NOTICES, len(alive)))
+        return [SendMessage(member.endpoint, rumour) for member in receivers]
 
     def receive_rumour(
         self, header: Header, rumour: Rumour, now: float, *, bulk: bool = False
@@ -426,8 +426,8 @@ class Gossip:
         """
         if rumour.state is not MemberState.DEAD:
             return rumour
-        known = self.members.get(rumour.peer.name)
-        is_alive = known is not None and (known.peer, known.state) == (rumour.peer, MemberState.ALIVE)
+        entry = self.members.get(rumour.peer.name)
+        is_alive = entry is not None and (entry.peer, entry.state) == (rumour.peer, MemberState.ALIVE)
         return replace(rumour, state=MemberState.SUSPECT) if is_alive else rumour
 
     def _apply(self, rumour: Rumour, now: float, *, bulk: bool = False) -> list[SendMessage | Report]:
@@ -459,12 +459,12 @@ class Gossip:
 
     def _confirm(self, rumour: Rumour, now: float) -> None:
         """Counts another accuser of a suspect, and spreads the accusation if it is one of the first few."""
-        known = self.members.get(rumour.peer.name)
+        entry = self.members.get(rumour.peer.name)
         suspicion = (rumour.peer, rumour.state, rumour.refutation)
-        if known is None or (known.peer, known.state, known.refutation) != suspicion:
+        if entry is None or (entry.peer, entry.state, entry.refutation) != suspicion:
             return
         if self._probe.suspicions.confirm(rumour.peer.name, rumour.accuser, now):
-            self._rumours.add(replace(known.rumour(), accuser=rumour.accuser))
+            self._rumours.add(replace(entry.rumour(), accuser=rumour.accuser))
 
     @property
     def _next_burst_at(self) -> float:
@@ -479,9 +479,9 @@ class Gossip:
             return []
         self._last_burst_at = now
         width = min(1 + len(self._rumours) // RUMOURS_PER_PACKET, WIDE_BURST)
-        chosen = self.members.sample(self._rng, width * self._settings.fan_out)
-        rumour = self._rumours.lead(len(chosen), self._transmission_limit)
-        return [] if rumour is None else [SendMessage(member.endpoint, rumour) for member in chosen]
+        receivers = self.members.sample(self._rng, width * self._settings.fan_out)
+        rumour = self._rumours.lead(len(receivers), self._transmission_limit)
+        return [] if rumour is None else [SendMessage(member.endpoint, rumour) for member in receivers]
 
     def _report_stall(self, stall_s: float, now: float) -> list[Report]:
         """Returns a rate-limited report if this daemon has stalled or its clock has jumped."""
@@ -550,8 +550,8 @@ def _change_reports(change: MemberChange, me: Peer, accuser: str) -> list[Report
         return [Report(Level.INFO, "member-joined", (*fields, *replaced))] if after.present else []
     reports = []
     if before.state is not after.state:
-        by = (("accuser", accuser),) if accuser else ()
-        reports.append(Report(*_REPORTS[after.state], (*fields, *by)))
+        accuser_field = (("accuser", accuser),) if accuser else ()
+        reports.append(Report(*_REPORTS[after.state], (*fields, *accuser_field)))
     if before.endpoint != after.endpoint:
         reports.append(Report(Level.INFO, "member-moved", (*fields, ("was", str(before.endpoint)))))
     return reports

@@ -88,11 +88,11 @@ class MemberDigest:
         corrupt = []
         for place in range(self._next_audit_place, self._next_audit_place + PLACES_PER_AUDIT):
             names = self._names[place]
-            altered = [name for name in names if not self.holds(self._members.get(name), name)]
-            for name in altered:
+            corrupt_here = [name for name in names if not self.holds(self._members.get(name), name)]
+            for name in corrupt_here:
                 del names[name]
             self._totals[place] = sum(names.values()) % (1 << 64)
-            corrupt += altered
+            corrupt += corrupt_here
         self._next_audit_place = (self._next_audit_place + PLACES_PER_AUDIT) % PLACES
         self.fingerprint = self.total(0, PLACES)
         return corrupt
@@ -133,7 +133,7 @@ class MemberDigest:
             member
             for name, received_rumour in received.items()
             if (member := self._members.get(name))
-            and _contradicts(member, received_rumour)
+            and _supersedes_rumour(member, received_rumour)
             and self._is_intact(member, name)
         ]
         if share.asks:
@@ -174,12 +174,14 @@ def _downgrade_death(rumour: Rumour) -> Rumour:
     return replace(rumour, state=MemberState.SUSPECT) if rumour.state is MemberState.DEAD else rumour
 
 
-def _contradicts(member: Member, rumour: Rumour) -> bool:
+def _supersedes_rumour(member: Member, rumour: Rumour) -> bool:
     """
     Returns whether this daemon's entry supersedes a rumour by more than just a suspicion.
 
     A known death does not supersede the suspicion to which it is downgraded. Otherwise two daemons that both
     know of the death would send it to each other forever.
     """
-    same = (rumour.peer, rumour.endpoint, rumour.refutation) == _compared_fields(member) and member.present
-    return not same and supersedes(_downgrade_death(member.rumour()), rumour)
+    is_same_entry = (rumour.peer, rumour.endpoint, rumour.refutation) == _compared_fields(
+        member
+    ) and member.present
+    return not is_same_entry and supersedes(_downgrade_death(member.rumour()), rumour)

@@ -11,10 +11,10 @@ import math
 from collections.abc import Iterable
 from typing import Final
 
-from weaveipam.core.gossip.seal import Seal, UnopenedError, notice
+from weaveipam.core.gossip.seal import RejectedPacketError, Seal, notice
 from weaveipam.core.protocol.effects import Channel, Effect, HangUp, Level, Notify, Report, Send
 from weaveipam.core.protocol.keyring import Key, KeyRing
-from weaveipam.core.protocol.notifications import OtherKeyMet
+from weaveipam.core.protocol.notifications import KeyMismatch
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import PeerError
@@ -59,13 +59,13 @@ class PacketSecurity(Seal):
         They log the error and close the connection. If the keys differ, they also notify the daemon and may
         send a notice to the peer.
         """
-        event = error.event if isinstance(error, UnopenedError) else "bad-packet"
+        event = error.event if isinstance(error, RejectedPacketError) else "bad-packet"
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
         if event == "refused-by-peer":
             self.last_notice = f"{source}: {error}"
         elif event not in _KEY_MISMATCH_EVENTS:
             return report, HangUp(source)
-        effects = report, Notify(OtherKeyMet()), HangUp(source)
+        effects = report, Notify(KeyMismatch()), HangUp(source)
         if event not in _KEY_MISMATCH_EVENTS or now < self._notice_at:
             return effects
         self._notice_at = now + NOTICE_INTERVAL_S

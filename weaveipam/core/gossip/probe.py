@@ -96,13 +96,13 @@ class _PendingProbe:
 
     probe: int
     target: Peer
-    ask_at: float
+    helpers_at: float
     """When to ask the helpers, or infinity if that time has passed."""
     fail_at: float
     """When the round ends."""
-    helped: bool = False
+    has_helpers: bool = False
     """Whether any helpers were asked."""
-    silent: dict[Peer, None] = field(default_factory=dict)
+    unresponsive_helpers: dict[Peer, None] = field(default_factory=dict)
     """The helpers that have sent neither an ack nor a nack."""
 
 
@@ -243,7 +243,7 @@ class FailureDetector:
             for member in (*map(self._members.get, due), *self._present_members(self.bulk.finish_round(now)))
             if member is not None
         ]
-        if self._pending is not None and self._is_excused(self._pending, now):
+        if self._pending is not None and self._is_in_grace_period(self._pending, now):
             self._pending = None
         if self._pending is not None and self._pending.fail_at <= now:
             rumours += self._fail_probe(self._pending, now)
@@ -253,7 +253,7 @@ class FailureDetector:
     def pings(self, digest: Digest, now: float) -> list[SendMessage]:
         """Returns all pings, ping requests and nacks that are due."""
         sends: list[SendMessage] = []
-        if self._pending is not None and self._pending.ask_at <= now:
+        if self._pending is not None and self._pending.helpers_at <= now:
             sends += self._ask_helpers(self._pending, digest)
         if self._round_at <= now:
             sends += self._next_round(digest, now)
@@ -305,8 +305,8 @@ class FailureDetector:
         pending = self._pending
         is_current_probe = pending is not None and (ack.probe, ack.subject) == (pending.probe, pending.target)
         if pending is not None and is_current_probe:
-            # An infinite `ask_at` means that the ack has missed the timeout, and helpers were asked.
-            self._miss_rate += MISS_RATE_WEIGHT * ((pending.ask_at == math.inf) - self._miss_rate)
+            # An infinite `helpers_at` means that the ack has missed the timeout, and helpers were asked.
+            self._miss_rate += MISS_RATE_WEIGHT * ((pending.helpers_at == math.inf) - self._miss_rate)
             self._pending = None
         # The default makes this false for a member that this daemon has not accused.
         is_from_accused = ack.probe > self._accused.get(ack.subject.name, ack.probe)
@@ -334,7 +334,7 @@ class FailureDetector:
     def receive_nack(self, sender: Peer, nack: Nack) -> None:
         """Records that a helper is alive, although it has not received an ack."""
         if self._pending is not None and self._pending.probe == nack.probe:
-            self._pending.silent.pop(sender, None)
+            self._pending.unresponsive_helpers.pop(sender, None)
 
     def _recover(self, now: float) -> None:
         """Improves this daemon's health score, and moves the next round forward to match."""
@@ -344,17 +344,17 @@ class FailureDetector:
         if self._pending is None:
             self._round_at = min(self._round_at, now + self._interval_s())
 
-    def _is_excused(self, pending: _PendingProbe, now: float) -> bool:
+    def _is_in_grace_period(self, pending: _PendingProbe, now: float) -> bool:
         """Returns whether to ignore an overdue ack, because its member has just refuted a suspicion."""
         member = self._members.get(pending.target.name)
-        if now < min(pending.ask_at, pending.fail_at) or member is None or not member.refutation:
+        if now < min(pending.helpers_at, pending.fail_at) or member is None or not member.refutation:
             return False
-        respite_s = GRACE_ROUNDS * self._settings.probe_interval_s
-        return member.state is MemberState.ALIVE and now < member.since + respite_s
+        grace_s = GRACE_ROUNDS * self._settings.probe_interval_s
+        return member.state is MemberState.ALIVE and now < member.since + grace_s
 
     def _fail_probe(self, pending: _PendingProbe, now: float) -> list[Rumour]:
         """Suspects the target of a failed probe, and worsens the health score unless all helpers replied."""
-        if pending.silent or not pending.helped:
+        if pending.unresponsive_helpers or not pending.has_helpers:
             self.worsen()
         member = self._members.get(pending.target.name)
         if member is None or member.peer != pending.target or not member.present:
@@ -376,13 +376,13 @@ class FailureDetector:
         interval_s = self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
         others = [member for member in self._members.alive() if member.peer not in self.bulk]
         helpers = self._rng.sample(others, min(self._settings.helpers, len(others)))
-        detours = dict(self.bulk.next_round((helper.peer for helper in helpers), now + interval_s))
+        is_indirect = dict(self.bulk.next_round((helper.peer for helper in helpers), now + interval_s))
         for helper in helpers:
             yield from self._ping(helper, self._next_number(), digest)
-        for target in self._present_members(detours):
+        for target in self._present_members(is_indirect):
             number = self._next_number()
             yield from self._ping(target, number, digest)
-            if detours[target.peer]:
+            if is_indirect[target.peer]:
                 ping = Ping(number, target.peer, digest.fingerprint, digest.hints, stream=True)
                 yield SendMessage(target.endpoint, ping, stream=True)
                 for helper in helpers:
@@ -399,7 +399,7 @@ class FailureDetector:
     def _deadline(self) -> float:
         """Returns the next deadline of a round or a suspicion."""
         pending = self._pending
-        pending_at = math.inf if pending is None else min(pending.ask_at, pending.fail_at)
+        pending_at = math.inf if pending is None else min(pending.helpers_at, pending.fail_at)
         return min(self._round_at, pending_at, self.suspicions.wake_at)
 
     def _interval_s(self) -> float:
@@ -431,16 +431,18 @@ class FailureDetector:
         if target is None:
             return []
         number = self._next_number()
-        ask_at = now + self._health_multiplier() * self._settings.probe_timeout_s + self.lateness.round_trip_s
-        self._pending = _PendingProbe(number, target.peer, ask_at, self._round_at)
+        helpers_at = (
+            now + self._health_multiplier() * self._settings.probe_timeout_s + self.lateness.round_trip_s
+        )
+        self._pending = _PendingProbe(number, target.peer, helpers_at, self._round_at)
         return self._ping(target, number, digest)
 
     def _is_round_for_dead(self) -> bool:
         """Returns whether to ping a dead member. In a large cluster few do, as it may just be overloaded."""
         if self._rounds % self._settings.dead_probe_rounds:
             return False
-        share = DEAD_PINGERS * len(self._members.dead()) / self._members.alive_count
-        return share >= 1 or (share > 0 and self._rng.random() < share)
+        per_member = DEAD_PINGERS * len(self._members.dead()) / self._members.alive_count
+        return per_member >= 1 or (per_member > 0 and self._rng.random() < per_member)
 
     def _next_target(self) -> Member | None:
         """Returns the next member in the list that is alive or suspect, and reshuffles an exhausted list."""
@@ -460,8 +462,8 @@ class FailureDetector:
         """Inserts a new member at a random position in the probe order (SWIM, section 4.3)."""
         self._in_order.add(name)
         self._order.append(name)
-        place = self._rng.randrange(len(self._order))
-        self._order[place], self._order[-1] = self._order[-1], self._order[place]
+        index = self._rng.randrange(len(self._order))
+        self._order[index], self._order[-1] = self._order[-1], self._order[index]
 
     def _ping(self, member: Member, number: int, digest: Digest) -> list[SendMessage]:
         """Returns a ping, and any rumour that its target should refute (Lifeguard's buddy system, IV-C)."""
@@ -478,14 +480,14 @@ class FailureDetector:
         False suspicions are expensive, because every member hears of each suspicion and its refutation. At
         10% packet loss, the second datagram avoids four out of five of them.
         """
-        pending.ask_at = math.inf
+        pending.helpers_at = math.inf
         target = self._members.get(pending.target.name)
         if target is None or target.peer != pending.target:
             return
         for helper in self._choose_helpers(target.peer):
-            pending.silent[helper.peer] = None
+            pending.unresponsive_helpers[helper.peer] = None
             yield SendMessage(helper.endpoint, PingRequest(pending.probe, target.peer, target.endpoint))
-        pending.helped = bool(pending.silent)
+        pending.has_helpers = bool(pending.unresponsive_helpers)
         yield from self._ping(target, pending.probe, digest)
         ping = Ping(pending.probe, target.peer, digest.fingerprint, digest.hints, stream=True)
         yield SendMessage(target.endpoint, ping, stream=True)
@@ -513,8 +515,8 @@ class FailureDetector:
         """
         self._healing_rounds -= 1
         self._healing_at = now + self._settings.probe_interval_s if self._healing_rounds else math.inf
-        share = self._members.gone_count // (1 + self._members.alive_count)
-        self._ping_dead(max(self._settings.healing_probes, min(share, HEALING_PROBES_MAX)), now)
+        per_member = self._members.gone_count // (1 + self._members.alive_count)
+        self._ping_dead(max(self._settings.healing_probes, min(per_member, HEALING_PROBES_MAX)), now)
 
     def _ping_dead(self, count: int, now: float) -> None:
         """Schedules pings to up to `count` random dead members."""

@@ -28,9 +28,9 @@ from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.profiles import (
     Profile,
     ProfileMessage,
-    ProfileNews,
     ProfileQuery,
-    ProfileSum,
+    ProfileSummary,
+    ProfileUpdate,
 )
 
 PARTS = 64
@@ -95,8 +95,10 @@ class Profiles:
         return sends
 
     def summary(self, header: Header) -> list[SendMessage]:
-        """Returns the `ProfileSum` to send with an ack, or nothing if no profiles are known."""
-        return [SendMessage(header.endpoint, ProfileSum(self._total_fingerprint()))] if self._entries else []
+        """Returns the `ProfileSummary` to send with an ack, or nothing if no profiles are known."""
+        return (
+            [SendMessage(header.endpoint, ProfileSummary(self._total_fingerprint()))] if self._entries else []
+        )
 
     def receive(self, header: Header, message: ProfileMessage, now: float) -> list[SendMessage]:
         """Handles a profile message from another member."""
@@ -105,10 +107,10 @@ class Profiles:
             self._pushes = self._response_bytes = 0
         match message:
             case Profile():
-                return self._learn(message, is_news=False)
-            case ProfileNews():
-                return self._learn(message.profile, is_news=True)
-            case ProfileSum():
+                return self._learn(message, is_pushed=False)
+            case ProfileUpdate():
+                return self._learn(message.profile, is_pushed=True)
+            case ProfileSummary():
                 is_same = message.fingerprint == self._total_fingerprint()
                 return [] if is_same else [SendMessage(header.endpoint, ProfileQuery(self._fingerprints()))]
             case ProfileQuery():
@@ -118,10 +120,10 @@ class Profiles:
             case _:
                 assert_never(message)
 
-    def _learn(self, profile: Profile, *, is_news: bool) -> list[SendMessage]:
-        """Stores a profile if it is newer, and forwards it if it was pushed (`is_news`)."""
-        member, known = self._members.get(profile.peer.name), self._known(profile.peer)
-        is_newer = (profile.version, profile.content) > (known.version, known.content)
+    def _learn(self, profile: Profile, *, is_pushed: bool) -> list[SendMessage]:
+        """Stores a profile if it is newer, and forwards it if it was pushed (`is_pushed`)."""
+        member, stored = self._members.get(profile.peer.name), self._profile_of(profile.peer)
+        is_newer = (profile.version, profile.content) > (stored.version, stored.content)
         if member is None or member.peer != profile.peer or not is_newer or profile.version > VERSION_MAX:
             return []
         self._store(profile)
@@ -132,22 +134,22 @@ class Profiles:
             and self._own_content != profile.content
         ):
             return self._replace(profile.peer, self._own_content)
-        if not is_news or self._pushes >= PUSHES_MAX:
+        if not is_pushed or self._pushes >= PUSHES_MAX:
             return []
         self._pushes += 1
         return self._push(profile, self._settings.fan_out)
 
-    def _known(self, peer: Peer) -> Profile:
+    def _profile_of(self, peer: Peer) -> Profile:
         entry = self._entries.get(peer.name)
         return entry.profile if entry is not None and entry.profile.peer == peer else Profile(peer, 0, b"")
 
     def _replace(self, peer: Peer, content: bytes) -> list[SendMessage]:
-        profile = Profile(peer, self._known(peer).version + 1, content)
+        profile = Profile(peer, self._profile_of(peer).version + 1, content)
         self._store(profile)
         return self._push(profile, OWN_FAN_OUT)
 
     def _push(self, profile: Profile, count: int) -> list[SendMessage]:
-        news = ProfileNews(profile)
+        news = ProfileUpdate(profile)
         return [SendMessage(member.endpoint, news) for member in self._members.sample(self._rng, count)]
 
     def _store(self, profile: Profile) -> None:
@@ -192,10 +194,10 @@ class Profiles:
         entries = [
             entry for entry in self._present_entries() if own[entry.part] != query.fingerprints[entry.part]
         ]
-        found = []
+        profiles = []
         for entry in sorted(entries, key=lambda entry: (entry.part - first) % PARTS):
             if self._response_bytes >= RESPONSE_BYTES_MAX:
                 break
             self._response_bytes += _ENTRY_BYTES + len(entry.profile.content)
-            found.append(entry.profile)
-        return found
+            profiles.append(entry.profile)
+        return profiles

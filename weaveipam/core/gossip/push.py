@@ -36,10 +36,10 @@ class _PendingPush:
     due: float
     """When the next transmission is due. It may be delayed by the minimum interval between bursts."""
     repeats: tuple[float, ...]
-    """The times of the transmissions after the next one, in seconds after `first`."""
-    first: float | None = None
+    """The times of the transmissions after the next one, in seconds after `first_sent_at`."""
+    first_sent_at: float | None = None
     """When the push was first sent, or None if it has not been sent yet."""
-    last: float = -math.inf
+    last_sent_at: float = -math.inf
     """When the push was last sent."""
 
 
@@ -68,7 +68,7 @@ class Push:
         self._size = size
         self._budget_bytes = budget_bytes
         self._items: list[_PendingPush] = []
-        self._last_burst = now - settings.push_coalesce_s
+        self._last_burst_at = now - settings.push_coalesce_s
         self.lossy = False
         """Whether the network loses so many packets that new pushes are repeated more often."""
         self.pause_s = 0.0
@@ -80,7 +80,7 @@ class Push:
         if not self._items:
             return math.inf
         due = min([item.due for item in self._items])
-        return max(due, self._last_burst + self._settings.push_coalesce_s + self.pause_s)
+        return max(due, self._last_burst_at + self._settings.push_coalesce_s + self.pause_s)
 
     def add(self, message: Ownership) -> int:
         """
@@ -91,12 +91,12 @@ class Push:
         if not 0 < len(message.runs) <= RUNS_MAX:
             return 0
         repeats_s = self._settings.push_again_s + (self._settings.push_lossy_s if self.lossy else ())
-        fresh = [
+        new_pushes = [
             _PendingPush(piece, size, -math.inf, repeats_s)
             for piece, size in self._pieces(message)
             if size <= self._budget_bytes  # anti-entropy delivers a run that is too large for a datagram
         ]
-        self._items[:0] = fresh
+        self._items[:0] = new_pushes
         dropped = len(self._items) - self._settings.push_queue_max
         del self._items[self._settings.push_queue_max :]
         return max(0, dropped)
@@ -117,16 +117,16 @@ class Push:
         remaining_bytes = self._budget_bytes
         messages: list[Ownership] = []
         if self.pause_s:
-            self._items = [item for item in self._items if item.first is None]
+            self._items = [item for item in self._items if item.first_sent_at is None]
         for item in self._items:
             if item.due <= now and item.size <= remaining_bytes:
                 remaining_bytes -= item.size
                 messages.append(item.message)
                 _record_transmission(item, now)
         self._items = [item for item in self._items if item.due < math.inf]
-        self._last_burst = now
-        chosen = self._rng.sample(members, min(self._settings.fan_out, len(members)))
-        return [SendMessage(member.endpoint, message) for member in chosen for message in messages]
+        self._last_burst_at = now
+        receivers = self._rng.sample(members, min(self._settings.fan_out, len(members)))
+        return [SendMessage(member.endpoint, message) for member in receivers for message in messages]
 
     def offered(self) -> list[tuple[Ownership, int]]:
         """
@@ -137,7 +137,7 @@ class Push:
         """
         if self.pause_s:
             return []
-        return [(item.message, item.size) for item in self._items if item.last < self._last_burst]
+        return [(item.message, item.size) for item in self._items if item.last_sent_at < self._last_burst_at]
 
     def _pieces(self, message: Ownership) -> Iterator[tuple[Ownership, int]]:
         """Splits a message into pieces that fit into a datagram, and yields each with its size."""
@@ -152,8 +152,8 @@ class Push:
 
 def _record_transmission(item: _PendingPush, now: float) -> None:
     """Records a transmission and schedules the next one. After the last one, `due` is infinity."""
-    if item.first is None:
-        item.first = now
-    item.last = now
-    item.due = item.first + item.repeats[0] if item.repeats else math.inf
+    if item.first_sent_at is None:
+        item.first_sent_at = now
+    item.last_sent_at = now
+    item.due = item.first_sent_at + item.repeats[0] if item.repeats else math.inf
     item.repeats = item.repeats[1:]

@@ -42,16 +42,16 @@ The number of parts into which a differing part is subdivided.
 Fewer parts would need more rounds, and more parts would need more bytes when the differences are small.
 """
 
-SHARED_MAX = 4
+SHARE_ENTRIES_MAX = 4
 """The most entries that are sent directly. They take about as many bytes as finer fingerprints would."""
 
-BULK_MAX = 64
-"""Replaces `SHARED_MAX` when most parts differ, because subdividing them would then save little."""
+BULK_SHARE_ENTRIES_MAX = 64
+"""Replaces `SHARE_ENTRIES_MAX` when most parts differ, because subdividing them would then save little."""
 
-FOLLOWED_MAX = 4
+FOLLOWED_PARTS_MAX = 4
 """How many parts are followed if all of them differ, and rumours will deliver most of the differences."""
 
-SYNC_STATEMENTS = 16
+SYNC_ENTRIES_PER_PART = 16
 """The entries per part in the digests of a `Sync`. It bounds how many equal entries are sent needlessly."""
 
 SYNC_PARTS_MAX = 1024
@@ -91,7 +91,7 @@ def sync(tables: Iterable[tuple[Name, SharedTable]]) -> tuple[TableDigest, ...]:
     """Returns digests for a `Sync`, which are fine enough for one reply to contain all differences."""
     digests = []
     for name, table in tables:
-        parts = min(1 + table.count(0, table.places) // SYNC_STATEMENTS, SYNC_PARTS_MAX)
+        parts = min(1 + table.count(0, table.places) // SYNC_ENTRIES_PER_PART, SYNC_PARTS_MAX)
         digests.append(_digest(name, table, _bounds(table, 0, table.places, parts)))
     return tuple(digests)
 
@@ -106,14 +106,14 @@ def respond(digest: TableDigest, table: SharedTable, rng: Random | None = None) 
         rng: Chooses which parts to follow if all of them differ. If it is None, all parts are followed.
     """
     differing = list(_differing_parts(digest, table))
-    if rng is not None and len(differing) == len(digest.lengths) > FOLLOWED_MAX:
-        differing = sorted(rng.sample(differing, FOLLOWED_MAX))
+    if rng is not None and len(differing) == len(digest.lengths) > FOLLOWED_PARTS_MAX:
+        differing = sorted(rng.sample(differing, FOLLOWED_PARTS_MAX))
     most_differ = rng is None and 2 * len(differing) > len(digest.lengths) > 1
-    shared_max = BULK_MAX if most_differ else SHARED_MAX
+    entries_max = BULK_SHARE_ENTRIES_MAX if most_differ else SHARE_ENTRIES_MAX
     digests: list[TableDigest | Share] = []
     parts: list[tuple[int, int]] = []
     for low, high in differing:
-        if high - low == 1 or table.count(low, high) <= shared_max:  # a single place cannot be subdivided
+        if high - low == 1 or table.count(low, high) <= entries_max:  # a single place cannot be subdivided
             parts.append((low, high))
         else:
             digests.append(_digest(digest.ring, table, _bounds(table, low, high, PARTS)))
@@ -145,7 +145,7 @@ def _differing_parts(digest: TableDigest, table: SharedTable) -> Iterator[tuple[
     """Yields the parts of a digest in which the table differs, clipped to the table's places."""
     bounds = accumulate(digest.lengths, initial=digest.low)
     for index, (low, high) in enumerate(pairwise(bounds)):
-        remote_fingerprint = digest.prints[index * FINGERPRINT_BYTES : (index + 1) * FINGERPRINT_BYTES]
+        remote_fingerprint = digest.fingerprints[index * FINGERPRINT_BYTES : (index + 1) * FINGERPRINT_BYTES]
         if low < table.places and _fingerprint(table, low, min(high, table.places)) != remote_fingerprint:
             yield low, min(high, table.places)
 

@@ -29,7 +29,7 @@ class Rumours:
         """How often the rumour about each name has been sent, which is its index in `_queues`."""
         self._queues: list[dict[str, tuple[Rumour, int]]] = [{}]
         """One queue per transmission count. Each maps names to a rumour and its size, oldest first."""
-        self._leading = ""
+        self._burst_name = ""
         """The member name of the rumour that started the latest burst."""
 
     def __len__(self) -> int:
@@ -39,8 +39,8 @@ class Rumours:
         """Queues a rumour, replacing any older rumour about the same name."""
         self._remove(rumour.peer.name)
         self._enqueue(rumour.peer.name, 0, (rumour, self._size(rumour)))
-        if self._leading == rumour.peer.name:
-            self._leading = ""
+        if self._burst_name == rumour.peer.name:
+            self._burst_name = ""
 
     def lead(self, packets_count: int, times_max: int) -> Rumour | None:
         """
@@ -52,7 +52,7 @@ class Rumours:
         name = next((next(reversed(queue)) for queue in self._queues if queue), None)
         if name is None:
             return None
-        self._leading = name
+        self._burst_name = name
         times = self._send_counts[name] + packets_count
         entry = self._remove(name)
         assert entry is not None, "just found there"
@@ -71,21 +71,21 @@ class Rumours:
             times_max: The number of transmissions after which a rumour is dropped.
         """
         self._trim(times_max)
-        chosen: list[str] = []
+        names_to_send: list[str] = []
         misses = 0
         for queue in self._queues:
             for name in reversed(queue):
-                if name == self._leading:
+                if name == self._burst_name:
                     continue
                 size = queue[name][1]
                 if size <= budget_bytes:
-                    chosen.append(name)
+                    names_to_send.append(name)
                     budget_bytes -= size
                 else:
                     misses += 1
                 if misses > MISSES_MAX:
-                    return self._mark_sent(chosen, times_max)
-        return self._mark_sent(chosen, times_max)
+                    return self._mark_sent(names_to_send, times_max)
+        return self._mark_sent(names_to_send, times_max)
 
     def _trim(self, times_max: int) -> None:
         """Drops the rumours that have been sent `times_max` times or more."""

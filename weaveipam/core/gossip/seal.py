@@ -69,7 +69,7 @@ _DERIVATION: Final = b"weaveipam seal 1"
 _NONCE_PADDING: Final = bytes(12 - COUNTER_BYTES)
 
 
-class UnopenedError(PeerError):
+class RejectedPacketError(PeerError):
     """A packet was rejected before it was decoded."""
 
     def __init__(self, event: str, why: str) -> None:
@@ -166,15 +166,15 @@ class Seal:
         Returns a packet's content and the key that it used. Each encrypted packet is accepted only once.
 
         Raises:
-            UnopenedError: The packet uses no key of the key ring, or it was modified, is a replay, or is too
-                old.
+            RejectedPacketError: The packet uses no key of the key ring, or it was modified, is a replay,
+                or is too old.
             PeerError: The packet is unencrypted and corrupt.
         """
         if packet[:1] != _SEALED_PREFIX:
             return self._open_plain(packet), PLAIN
         key, session, counter = self._parse_header(packet)
         if refusal := self._replay.refusal(session, counter):
-            raise UnopenedError("replayed-packet", refusal)
+            raise RejectedPacketError("replayed-packet", refusal)
         # Cache only the ciphers of known sessions, so that forged sessions cannot evict those in use.
         cipher = (_cached_cipher if session in self._replay else _cipher)(key.secret, session)
         nonce = _NONCE_PADDING + packet[HEADER_BYTES - COUNTER_BYTES : HEADER_BYTES]
@@ -182,7 +182,7 @@ class Seal:
             # Avoid a copy, because the packet may be large and forged.
             content = cipher.decrypt(nonce, memoryview(packet)[HEADER_BYTES:], packet[:HEADER_BYTES])
         except InvalidTag:
-            raise UnopenedError(
+            raise RejectedPacketError(
                 "forged-packet", f"it was changed, or not encrypted with key {key.id}"
             ) from None
         self._replay.note(session, counter)
@@ -190,10 +190,10 @@ class Seal:
 
     def _open_plain(self, packet: bytes) -> bytes:
         if packet[:1] == bytes((NOTICE,)) and len(packet) == NOTICE_BYTES:
-            raise UnopenedError("refused-by-peer", _describe_notice(packet, self.ring))
+            raise RejectedPacketError("refused-by-peer", _describe_notice(packet, self.ring))
         content = codec.plain_content(packet)
         if not self._plain:
-            raise UnopenedError(
+            raise RejectedPacketError(
                 "unsealed-packet", "it is not encrypted, and this daemon accepts only encrypted packets"
             )
         return content
@@ -201,11 +201,11 @@ class Seal:
     def _parse_header(self, packet: bytes) -> tuple[Key, bytes, int]:
         """Parses a sealed packet's header into its key, session ID and counter."""
         if not OVERHEAD_BYTES <= len(packet) <= STREAM_BYTES_MAX:
-            raise UnopenedError("forged-packet", f"sealed packet of {len(packet)} bytes")
+            raise RejectedPacketError("forged-packet", f"sealed packet of {len(packet)} bytes")
         tag = packet[1 : 1 + KEY_ID_BYTES]
         key = self._keys.get(tag)
         if key is None:
-            raise UnopenedError(
+            raise RejectedPacketError(
                 "unknown-key", f"it is encrypted with key {tag.hex()}, which is not in the key ring"
             )
         session = packet[1 + KEY_ID_BYTES : HEADER_BYTES - COUNTER_BYTES]

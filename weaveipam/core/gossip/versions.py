@@ -1,8 +1,8 @@
 """
 Tracks which wire version each peer supports, and handles packets from incompatible releases.
 
-Each packet's header contains the highest version that its sender supports (`Header.speaks`), and a sender
-always supports the previous version too. A daemon writes the previous version until it learns that the
+Each packet's header contains the highest version that its sender supports (`Header.max_version`), and a
+sender always supports the previous version too. A daemon writes the previous version until it learns that the
 receiver supports the current one. It is safe for this knowledge to be lost or wrong, because a peer that
 cannot read a packet immediately replies with its own version.
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from weaveipam.core.protocol.codec import Dialect, Wire
+from weaveipam.core.protocol.codec import PacketCodec, Wire
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.messages import Header, Message
 from weaveipam.core.protocol.messages.voting import Candidacy, Promise
@@ -37,17 +37,17 @@ class Versions:
 
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
-        self._dialects: dict[Endpoint, Dialect] = {}
+        self._codecs: dict[Endpoint, PacketCodec] = {}
         self._may_reply = _rate_limiter(REPLY_INTERVAL_S, REPLIES_MAX)
         self._may_report = _rate_limiter(REPORT_INTERVAL_S, REPORTS_MAX)
 
-    def dialect(self, target: Endpoint) -> Dialect:
+    def codec_for(self, target: Endpoint) -> PacketCodec:
         """Returns the codec with which to encode packets for an endpoint."""
-        return self._dialects.get(target, self._wire.common)
+        return self._codecs.get(target, self._wire.previous)
 
     def is_known(self, target: Endpoint) -> bool:
         """Returns whether a packet from this endpoint has revealed its version."""
-        return target in self._dialects
+        return target in self._codecs
 
     def is_refused(self, header: Header) -> bool:
         """
@@ -56,16 +56,16 @@ class Versions:
         This checks the highest version that the sender supports. The version of the packet itself proves
         nothing, because 0.4.0 also writes the wire version of 0.2.0 until it knows the receiver.
         """
-        return header.speaks == VERSION_OF_0_2 < self._wire.own.version
+        return header.max_version == VERSION_OF_0_2 < self._wire.current.version
 
     def heard(self, header: Header) -> None:
         """Records the version of a packet's sender."""
         wire = self._wire
         # A rejected daemon is sent a version that it cannot read, so that it ignores our packets too.
-        is_older = header.speaks < wire.own.version and not self.is_refused(header)
-        self._dialects[header.endpoint] = wire.common if is_older else wire.own
-        if len(self._dialects) > KNOWN_MAX:
-            del self._dialects[next(iter(self._dialects))]
+        is_older = header.max_version < wire.current.version and not self.is_refused(header)
+        self._codecs[header.endpoint] = wire.previous if is_older else wire.current
+        if len(self._codecs) > KNOWN_MAX:
+            del self._codecs[next(iter(self._codecs))]
 
     def handle_unsupported(self, header: Header, now: float) -> tuple[bool, list[Report]]:
         """
@@ -76,20 +76,22 @@ class Versions:
         problem.
         """
         self.heard(header)
-        lowest, highest = self._wire.common.version, self._wire.own.version
-        # The sender supports `speaks` and `speaks - 1`, so the two ranges may not overlap.
-        is_incompatible = highest < header.speaks - 1 or header.speaks < lowest or self.is_refused(header)
+        lowest, highest = self._wire.previous.version, self._wire.current.version
+        # The sender supports `max_version` and `speaks - 1`, so the two ranges may not overlap.
+        is_incompatible = (
+            highest < header.max_version - 1 or header.max_version < lowest or self.is_refused(header)
+        )
         if not (self._may_report if is_incompatible else self._may_reply)(header.sender.name, now):
             return False, []
         fields = self._fields(header)
         if not is_incompatible:
             return True, [Report.debug("version-shown", **fields)]
         detail = "upgrade all daemons to each release in between first"
-        if header.speaks < min(highest, VERSION_OF_0_2):
+        if header.max_version < min(highest, VERSION_OF_0_2):
             detail = _upgrade_advice(header, "0.1.0", "0.2.0")
         elif self.is_refused(header):
             detail = _upgrade_advice(header, "0.2.0", "0.3.0")
-        return header.speaks < lowest, [Report.error("wire-version", **fields, detail=detail)]
+        return header.max_version < lowest, [Report.error("wire-version", **fields, detail=detail)]
 
     def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
         """
@@ -110,8 +112,8 @@ class Versions:
         return {
             "peer": str(header.sender),
             "endpoint": str(header.endpoint),
-            "theirs": header.speaks,
-            "ours": self._wire.own.version,
+            "theirs": header.max_version,
+            "ours": self._wire.current.version,
         }
 
 
@@ -125,17 +127,17 @@ def _upgrade_advice(header: Header, release: str, next_release: str) -> str:
 
 def _rate_limiter(interval_s: float, names_max: int) -> Callable[[str, float], bool]:
     """Returns a rate limiter that allows each name once per interval, and at most `names_max` names."""
-    granted: set[str] = set()
-    began = -math.inf
+    allowed_names: set[str] = set()
+    interval_start = -math.inf
 
-    def grant(name: str, now: float) -> bool:
-        nonlocal began
-        if began + interval_s <= now:
-            began = now
-            granted.clear()
-        if name in granted or len(granted) >= names_max:
+    def allow(name: str, now: float) -> bool:
+        nonlocal interval_start
+        if interval_start + interval_s <= now:
+            interval_start = now
+            allowed_names.clear()
+        if name in allowed_names or len(allowed_names) >= names_max:
             return False
-        granted.add(name)
+        allowed_names.add(name)
         return True
 
-    return grant
+    return allow

@@ -58,7 +58,7 @@ class AntiEntropy:
         """The merge count of each ring when this node last started a comparison."""
         self._rotation_start = 0
         """The index of the first ring in the next rotation."""
-        self._statements: int | None = None
+        self._entry_count: int | None = None
         """The number of statements in all tables, or None if they have not been counted for this packet."""
 
     @property
@@ -86,7 +86,7 @@ class AntiEntropy:
         """Returns the first messages of a comparison with a member whose fingerprint differs."""
         number = SendMessage(partner, Decided(self._decisions.number))
         tables = [(name, self._table(name)) for name in (*self._rings_to_compare(), None)]
-        return [number, *(SendMessage(partner, outline) for outline in reconcile.begin(tables))]
+        return [number, *(SendMessage(partner, digest) for digest in reconcile.begin(tables))]
 
     def _rings_to_compare(self) -> list[RingId]:
         """
@@ -109,17 +109,17 @@ class AntiEntropy:
         if not partners:
             return []
         duplicates = self._gossip.duplicates
-        outlines = reconcile.sync(self._tables())  # computed once, as large tables take milliseconds
-        sync = Sync(duplicates.process, outlines, self._decisions.number, duplicates.serving)
+        table_digests = reconcile.sync(self._tables())  # computed once, as large tables take milliseconds
+        sync = Sync(duplicates.process, table_digests, self._decisions.number, duplicates.serving)
         return [SendMessage(partner, sync, stream=True) for partner in partners]
 
     def is_for_this_process(self, message: Synced) -> bool:
         """Returns whether a `Synced` replies to a `Sync` from this process, not from before a restart."""
-        return message.asked == self._gossip.duplicates.process
+        return message.process == self._gossip.duplicates.process
 
     def reset_reply_limit(self) -> None:
         """Resets the limit on replies. Call it before handling the messages of each packet."""
-        self._reply_size, self._statements = 0, None
+        self._reply_size, self._entry_count = 0, None
 
     def receive(
         self,
@@ -146,14 +146,14 @@ class AntiEntropy:
                 # Send decisions first, because without them the sender may reject the ring statements that
                 # follow.
                 steps = [] if self._reply_size else [*self._decisions.missing_config(header, message.number)]
-                steps += [self._reply(header, share, stream=True) for share in self._missing_shares(message)]
+                steps += [self._reply(header, share, stream=True) for share in self._shares_for_sync(message)]
                 if is_newcomer or self._is_over_limit():
                     return steps
-                return [*steps, SendMessage(header.endpoint, Synced(message.asked), stream=True)]
+                return [*steps, SendMessage(header.endpoint, Synced(message.process), stream=True)]
             case RingShare():
                 learned = self._manager.learn(Ownership(message.ring, message.runs), now)
-                asks = message.asks and not self._is_over_limit()
-                lacking = self._manager.local.rings.missing_from(message) if asks else None
+                wants_reply = message.asks and not self._is_over_limit()
+                lacking = self._manager.local.rings.missing_from(message) if wants_reply else None
                 # Do not publish these statements. The few other members that lack them get them through their
                 # own comparisons.
                 steps = [step for step in learned if not isinstance(step, Publish)]
@@ -168,15 +168,15 @@ class AntiEntropy:
         lacking = None if self._is_over_limit() else self._gossip.member_digest.lacking(message)
         return steps if lacking is None else [*steps, self._reply(header, lacking)]
 
-    def _missing_shares(self, message: Sync) -> Iterator[reconcile.Share]:
+    def _shares_for_sync(self, message: Sync) -> Iterator[reconcile.Share]:
         """Yields what the sender of a `Sync` may lack: parts that differ, and tables that it omitted."""
-        for outline in message.outlines:
+        for digest in message.digests:
             if self._is_over_limit():
                 return
-            yield from reconcile.shares(outline, self._table(outline.ring))
-        named = frozenset(outline.ring for outline in message.outlines)
+            yield from reconcile.shares(digest, self._table(digest.ring))
+        listed_tables = frozenset(digest.ring for digest in message.digests)
         for name, table in self._tables():
-            if name not in named and not self._is_over_limit():
+            if name not in listed_tables and not self._is_over_limit():
                 yield table.share(0, table.places)
 
     def _reply(
@@ -200,9 +200,9 @@ class AntiEntropy:
         `Synced`, and the next fingerprint mismatch starts a new comparison.
         """
         excess = self._reply_size - REPLY_MARGIN
-        if excess > 0 and self._statements is None:
-            self._statements = sum(table.count(0, table.places) for _, table in self._tables())
-        return excess > 2 * (self._statements or 0)
+        if excess > 0 and self._entry_count is None:
+            self._entry_count = sum(table.count(0, table.places) for _, table in self._tables())
+        return excess > 2 * (self._entry_count or 0)
 
     def _tables(self) -> list[tuple[reconcile.Name, reconcile.SharedTable]]:
         return [*self._manager.local.rings.tables(), (None, self._gossip.member_digest)]

@@ -17,7 +17,7 @@ The *question* to the electors reuses two existing messages, so that every relea
 - A `PresenceQuery` with the question's number. The elector echoes that number in the same packet, which
   identifies the question that the packet responds to.
 
-Since wire version 4, the reply also contains a `ConfigSum`, which reveals a proposal that the elector has
+Since wire version 4, the reply also contains a `ConfigSummary`, which reveals a proposal that the elector has
 accepted but does not know to be decided.
 """
 
@@ -34,7 +34,7 @@ from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Reply, SendMessage, Step
 from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.identity import PresenceQuery, PresenceReply
-from weaveipam.core.protocol.messages.voting import ConfigSum, Decided
+from weaveipam.core.protocol.messages.voting import ConfigSummary, Decided
 from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
 from weaveipam.core.protocol.requests.pools import Change, GetPools, NetworkChanged, PoolChanged
@@ -118,7 +118,7 @@ class CatchUp:
         self._attempt = attempt
         self._held: dict[int, _HeldRequest] = {}
         """The requests whose response is being held back, by request ID."""
-        self._watched: dict[int, _HeldRequest] = {}
+        self._unanswered: dict[int, _HeldRequest] = {}
         """
         The requests that have no response yet, by request ID.
 
@@ -141,11 +141,11 @@ class CatchUp:
         )
         if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
             return steps  # the fast path, which most requests take
-        return self._review(request_id, _HeldRequest(request, now + request.wait_s), steps)
+        return self._filter_reply(request_id, _HeldRequest(request, now + request.wait_s), steps)
 
     def hold_reply(self, reply: Reply) -> bool:
         """Returns whether a delayed `Reply` must wait for the electors. If so, do not send it."""
-        held = self._watched.pop(reply.request_id, None)
+        held = self._unanswered.pop(reply.request_id, None)
         if held is None:
             return False
         if isinstance(held.request, Change):
@@ -160,21 +160,21 @@ class CatchUp:
     def cancel(self, request_id: int) -> None:
         """Forgets a request whose client has disconnected."""
         self._held.pop(request_id, None)
-        self._watched.pop(request_id, None)
+        self._unanswered.pop(request_id, None)
 
     def release(self, release: Release) -> list[Reply]:
         """Stops holding the requests for a key that is being released, so that no retry allocates it."""
-        found = [
+        request_ids_of_key = [
             request_id
-            for request_id, held in (*self._held.items(), *self._watched.items())
+            for request_id, held in (*self._held.items(), *self._unanswered.items())
             if isinstance(held.request, Allocate)
             and (held.request.network, held.request.key) == (release.network, release.key)
         ]
-        return self._end(found)
+        return self._end(request_ids_of_key)
 
     def end(self) -> list[Reply]:
         """Returns the provisional responses of all held requests, because this node is stopping."""
-        return self._end([*self._held, *self._watched])
+        return self._end([*self._held, *self._unanswered])
 
     def _end(self, request_ids: Sequence[int]) -> list[Reply]:
         """Forgets the requests, and returns their held responses. An unconfirmed success becomes an error."""
@@ -193,7 +193,7 @@ class CatchUp:
         detail = _UNCONFIRMED.format(silent=f" (no response from {listed(silent)})" if silent else "")
         return Refusal(Reason.NOT_READY, detail)
 
-    def _review(self, request_id: int, held: _HeldRequest, steps: list[Step]) -> list[Step]:
+    def _filter_reply(self, request_id: int, held: _HeldRequest, steps: list[Step]) -> list[Step]:
         """Returns the steps of an attempt, without the request's `Reply` if that has to wait."""
         for step in steps:
             if isinstance(step, Reply) and step.request_id == request_id:
@@ -201,7 +201,7 @@ class CatchUp:
                 return [other for other in steps if other is not step] if is_held else steps
         if not isinstance(held.request, GetPools):
             held.response, held.config = None, self._acceptor.state.config
-            self._watched[request_id] = held
+            self._unanswered[request_id] = held
         return steps
 
     def _hold_back(self, request_id: int, held: _HeldRequest, response: Response) -> bool:
@@ -225,8 +225,8 @@ class CatchUp:
     def _is_current(self, held: _HeldRequest) -> bool:
         """Returns whether this daemon knows every decision that the client may have known when it asked."""
         state = self._acceptor.state
-        own = held.accepted.setdefault(state.me, state.accepted_number)
-        if held.needs_vote or max(own, held.decided) > state.config.number:
+        own_number = held.accepted.setdefault(state.me, state.accepted_number)
+        if held.needs_vote or max(own_number, held.decided) > state.config.number:
             return False
         return RULES.is_majority(
             state.electors, [peer for peer, number in held.accepted.items() if number <= state.config.number]
@@ -244,7 +244,7 @@ class CatchUp:
         question = max((number for number in questions if number <= self._question), default=0)
         numbers = (message.number for message in messages if isinstance(message, Decided))
         decided = max((number for number in numbers if number < MAX_DECISION), default=0)
-        sums = (message.number + message.voted for message in messages if isinstance(message, ConfigSum))
+        sums = (message.number + message.voted for message in messages if isinstance(message, ConfigSummary))
         accepted = max((decided, *sums))
         config = self._acceptor.state.config
         for held in self._held.values():
@@ -266,12 +266,12 @@ class CatchUp:
         steps: list[Step] = []
         for request_id, held in list(self._held.items()):
             steps += self._advance(request_id, held, now)
-        new = [held for held in self._held.values() if not held.question]
-        if new or (self._held and self._repeat_at <= now):
+        unasked = [held for held in self._held.values() if not held.question]
+        if unasked or (self._held and self._repeat_at <= now):
             self._question += 1
             self._repeat_at = now + self._local.settings.repeat_s + round_trip_s
             timeout_at = now + self._quorum_timeout_s() + 2 * round_trip_s
-            for held in new:
+            for held in unasked:
                 held.question, held.timeout_at = self._question, timeout_at
             steps += self._query_electors()
         self._due_at = (
@@ -285,7 +285,7 @@ class CatchUp:
         if held.config is not config or (held.needs_vote and self._local.readiness.voting):
             del self._held[request_id]
             request = replace(held.request, wait_s=max(0.0, held.deadline - now))
-            return self._review(request_id, held, self._attempt(request_id, request, now))
+            return self._filter_reply(request_id, held, self._attempt(request_id, request, now))
         if now < self._wait_ends_at(held) and not self._is_current(held):
             return []
         if held.decided > config.number:
@@ -301,8 +301,8 @@ class CatchUp:
         """
         if held.is_success:
             return max(held.deadline, held.timeout_at)
-        helps = held.needs_vote or held.decided > self._acceptor.state.config.number
-        return held.deadline if helps else min(held.deadline, held.timeout_at)
+        is_worth_waiting = held.needs_vote or held.decided > self._acceptor.state.config.number
+        return held.deadline if is_worth_waiting else min(held.deadline, held.timeout_at)
 
     def _quorum_timeout_s(self) -> float:
         """Returns how many seconds to wait for the electors, which is longer if a quorum seems reachable."""
@@ -316,8 +316,8 @@ class CatchUp:
         config, steps = self._acceptor.state.config, list[Step]()
         for elector in (peer for peer in config.electors if peer != self._local.me):
             member = as_identity(elector, self._membership)
-            known = [held.accepted.get(elector, MAX_DECISION) for held in self._held.values()]
-            if member is not None and max(known) > config.number:
+            accepted_numbers = [held.accepted.get(elector, MAX_DECISION) for held in self._held.values()]
+            if member is not None and max(accepted_numbers) > config.number:
                 steps.append(SendMessage(member.endpoint, Decided(MAX_DECISION)))
                 steps.append(SendMessage(member.endpoint, PresenceQuery(self._question)))
         return steps

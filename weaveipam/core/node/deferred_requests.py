@@ -59,11 +59,11 @@ class DeferredRequests:
             # The decision may have voided the grant of these allocations, and they come back only after the
             # adoption.
             return False
-        known = self._local.allocations.get(request.network, request.key)
-        if known is not None and (known.durable or known.name):
+        existing = self._local.allocations.get(request.network, request.key)
+        if existing is not None and (existing.durable or existing.name):
             return False
         if isinstance(request, Release):
-            return known is not None or request.key.startswith(CNI)
+            return existing is not None or request.key.startswith(CNI)
         is_replicated = request.durable or request.sticky or request.cluster_wide or request.shared
         return not (is_replicated or request.dry_run or request.restoring)
 

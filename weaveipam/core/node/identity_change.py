@@ -71,15 +71,15 @@ class IdentityChange:
         """Stops this node. With `TakeNewIdentity`, the daemon restarts as an identity that owns nothing."""
         if isinstance(why, Stop):
             return (Restart(self._security.ring) if self._stays_out else why,)
-        known = (self._me,) if why.later is None else (self._me, why.later)
-        identity = new_identity.next_identity(known, self._rng)
-        kept = frozenset(self._manager.local.names.keys() if why.keeps_names else ())
-        records = [key for key in self._records() if key not in kept]
-        returned, reports = self._manager.donor.cancel_grants()
+        identities = (self._me,) if why.later is None else (self._me, why.later)
+        identity = new_identity.next_identity(identities, self._rng)
+        name_keys = frozenset(self._manager.local.names.keys() if why.keeps_names else ())
+        records = [key for key in self._records() if key not in name_keys]
+        returned_records, reports = self._manager.donor.cancel_grants()
         return (
             *self._manager.allocator.replies.refuse_all(new_identity.NEW_IDENTITY_DETAIL),
             *(step for step in self._manager.name_releases.wake(math.inf) if isinstance(step, Reply)),
-            new_identity.take_identity(identity, records, returned, self._machine),
+            new_identity.take_identity(identity, records, returned_records, self._machine),
             *reports,
             Report.error("next-life", was=str(self._me), life=str(identity), why=why.why),
             Restart(self._security.ring),

@@ -28,7 +28,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, display_name
 
 
-class LossWatch:
+class LossDetector:
     """The component that detects losses on one node. The node calls `follow` after each input."""
 
     def __init__(self, decisions: DecisionMember, local: LocalState, membership: MembershipView) -> None:
@@ -61,31 +61,31 @@ class LossWatch:
         elector may have missed an upgrade, and a standby never receives it from the only elector.
         """
         electors = self._decisions.acceptor.state.config.electors
-        known = self._decisions.candidacies.known(now).get(header.sender)
+        candidacy = self._decisions.candidacies.known(now).get(header.sender)
         must_know = self._local.me in electors or electors == (header.sender,)
-        is_missing = must_know and known is None
-        is_outdated = known is not None and not known.obeys_absences
+        is_missing = must_know and candidacy is None
+        is_outdated = candidacy is not None and not candidacy.obeys_absences
         if is_missing or is_outdated:
             return [SendMessage(header.endpoint, CandidacyQuery())]
         return []
 
     def _removal_losses(self, before: ClusterConfig, after: ClusterConfig, now: float) -> list[Loss]:
         """Returns a loss for each member removed between two configurations whose records may be lost."""
-        gone = after.former_peers - before.former_peers
+        removed_peers = after.former_peers - before.former_peers
         # Only electors report, because an operator must acknowledge the finding on each node that has it.
-        reporters = set(before.electors).difference(gone) or after.electors
-        if not gone or self._local.me not in reporters:
+        reporters = set(before.electors).difference(removed_peers) or after.electors
+        if not removed_peers or self._local.me not in reporters:
             return []
-        cause = self._shared_cause(before, after, self._decisions.candidacies.known(now))
+        cause = self._loss_cause(before, after, self._decisions.candidacies.known(now))
         losses = []
-        for peer in sorted(gone):
+        for peer in sorted(removed_peers):
             # A member that has left has handed over its records.
             if cause and self._membership.state_of(peer) is not MemberState.LEFT:
                 name = display_name(peer, self._membership)
                 losses.append(Loss("records-may-be-lost", f"{name} ({cause})"))
         return losses
 
-    def _shared_cause(self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer]) -> str:
+    def _loss_cause(self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer]) -> str:
         """Explains why any removed member's records may lack a replica, or returns "" without evidence."""
         if not before.by_majority:
             return "removed before the cluster began to replicate"

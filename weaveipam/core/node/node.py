@@ -15,7 +15,7 @@ send packets, respond to clients, and log events.
 | `AddressManager` | allocate addresses to clients, and transfer them between members |
 | `DecisionMember`, `DecisionFollower` | reach consensus on removals and pools, and apply the decisions |
 | `Adoption`, `DeferredRequests` | adopt many inherited allocations in slices, serving only pods meanwhile |
-| `LossWatch` | notify the daemon of records that are or may be lost |
+| `LossDetector` | notify the daemon of records that are or may be lost |
 | `CatchUp` | ask the electors for missed decisions before a request is rejected |
 | `Splits` | detect and resolve conflicting results of the same decision |
 | `Queries` | serve read-only requests |
@@ -45,7 +45,7 @@ from weaveipam.core.node.decision_follower import DecisionFollower
 from weaveipam.core.node.deferred_requests import DeferredRequests
 from weaveipam.core.node.identity_change import IdentityChange
 from weaveipam.core.node.join import Joiner, init_options
-from weaveipam.core.node.losses import LossWatch
+from weaveipam.core.node.losses import LossDetector
 from weaveipam.core.node.packets import Packets
 from weaveipam.core.node.queries import Queries
 from weaveipam.core.node.remote_requests import RemoteRequests
@@ -85,7 +85,7 @@ from weaveipam.core.protocol.messages.voting import Prepare
 from weaveipam.core.protocol.records import Born, Identity, Leased, Record
 from weaveipam.core.protocol.requests import Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
-from weaveipam.core.protocol.requests.conflicts import Check, ReportVanished, ResolveConflict
+from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches, ResolveConflict
 from weaveipam.core.protocol.requests.history import HistoryRead, ReadHistory
 from weaveipam.core.protocol.requests.membership import (
     GetDecisionProgress,
@@ -157,7 +157,7 @@ class Node:
         machine: str | None = None,
     ) -> None:
         self.me = me
-        size = settings.wire.own.encoded_size  # no message is longer in the previous wire version
+        size = settings.wire.current.encoded_size  # no message is longer in the previous wire version
         self._gossip = gossip = make_gossip(me, settings.endpoint, settings.gossip, rng, now, size=size)
         self._security = security = PacketSecurity(settings.keyring, settings.session)
         self._packets = packets = Packets(me, settings.endpoint, settings.wire, security, gossip)
@@ -169,7 +169,7 @@ class Node:
         self._follower = follower = DecisionFollower(decisions, manager)
         self._adoption = decisions.acceptor.adoption
         self._deferred = DeferredRequests(self._adoption, self._local)
-        self._losses = LossWatch(decisions, self._local, members)
+        self._losses = LossDetector(decisions, self._local, members)
         self._anti_entropy = anti_entropy = self._ANTI_ENTROPY(gossip, manager, decisions, rng)
         self._formation = formation = Formation(me, init_options(settings), settings.allocation, rng, now)
         self._startup = startup = Startup(settings.allocation, gossip, manager, formation, anti_entropy, rng)
@@ -196,10 +196,10 @@ class Node:
         self._identity = IdentityChange(
             me, manager, decisions, security, rng, stays_out=settings.stays_out, machine=machine
         )
-        self._restored: list[Step] = []
+        self._restore_steps: list[Step] = []
         """The steps produced by `restore`. They are returned with the effects of the first input."""
         # The components with timers, before and after this node has a cluster.
-        self._timed_before_joining, self._timed = self._list_timed()
+        self._timers_before_joining, self._timers = self._list_timers()
 
     @classmethod
     def restore(
@@ -218,10 +218,10 @@ class Node:
         machine = next((record.machine for record in other_records if isinstance(record, Identity)), None)
         node = cls(identity, settings, rng, now, gossip, machine)
         node._formation.restore(other_records)
-        born = next((record for record in other_records if isinstance(record, Born)), None)
-        if born is not None:
-            node._restored = node._follower.restore(born.genesis, records, now)
-            node._joiner.restore(born.genesis, now)
+        genesis_record = next((record for record in other_records if isinstance(record, Born)), None)
+        if genesis_record is not None:
+            node._restore_steps = node._follower.restore(genesis_record.genesis, records, now)
+            node._joiner.restore(genesis_record.genesis, now)
             node._losses.restore()
         else:
             node._follower.recovered = [record for record in records if isinstance(record, Leased)]
@@ -285,12 +285,12 @@ class Node:
             case AskMembers():
                 steps = self._ask_members(request_id, request, now)
             case HistoryRead():
-                steps = [*self._remote.pass_on(request, now), Reply(request_id, request.history)]
+                steps = [*self._remote.deliver_history(request, now), Reply(request_id, request.history)]
             case ClaimsDone():
                 steps = [*self._remote.finish_claims(request, now), Reply(request_id, request.results)]
             case ResolveConflict():
                 steps = [Reply(request_id, resolution(self._local, request))]
-            case ReportVanished():
+            case ReportPodMismatches():
                 self._local.vanished = request
                 steps = [Reply(request_id, Check(tuple(pod_problems(self._local))))]
             case ReportNetwork():
@@ -323,28 +323,28 @@ class Node:
 
     def wake(self, now: float) -> tuple[Effect, ...]:
         """Runs all timers that are due by `now`. Calling it early is harmless."""
-        earlier = self._packets.send_unfinished()
+        unsent = self._packets.send_unfinished()
         if self._adoption.is_pending:
-            return self._finish(self._adoption.advance(now), now, earlier)
+            return self._finish(self._adoption.advance(now), now, unsent)
         # After a start, the last decision may not have been applied yet, and the components rely on it.
         steps = self._consequences(now) if self._joiner.genesis is not None else []
         for request_id, request in self._deferred.take().items():
             steps += self._with_consequences(self._dispatch_request(request_id, request, now), now)
-        for part in self._active_timers():
+        for component in self._active_timers():
             if self._adoption.is_pending:
                 break
-            steps += self._with_consequences(part.wake(now), now)
+            steps += self._with_consequences(component.wake(now), now)
         steps += self._waiting_reasons.report_if_due(now)
         if self._manager.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
             steps += self._anti_entropy.follow(self._gossip.leave(now))
-        return self._finish(steps, now, earlier)
+        return self._finish(steps, now, unsent)
 
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock, or `math.inf` for never."""
-        if self._restored or self._packets.has_unfinished or self.is_adopting:
+        if self._restore_steps or self._packets.has_unfinished or self.is_adopting:
             return -math.inf
-        return min([part.wake_at for part in self._active_timers()])
+        return min([component.wake_at for component in self._active_timers()])
 
     @property
     def is_adopting(self) -> bool:
@@ -360,7 +360,7 @@ class Node:
 
     def end_identity(self, why: TakeNewIdentity) -> tuple[Effect, ...]:
         """Hands the store over to a new identity before the first input. Do not use this node afterwards."""
-        return (*self._write(self._restored), *self._effects([*self._restored, why]))
+        return (*self._write(self._restore_steps), *self._effects([*self._restore_steps, why]))
 
     # Messages from members
 
@@ -483,7 +483,7 @@ class Node:
 
     # Timers
 
-    def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
+    def _list_timers(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
         """Returns the components to wake, in order, both before and after this node has a cluster."""
         lateness = self._gossip.lateness
         forming = Timer(lambda: self._formation.wake_at, self._wake_formation)
@@ -503,8 +503,8 @@ class Node:
 
     def _active_timers(self) -> tuple[Timed, ...]:
         if self._joiner.genesis is None:
-            return self._timed_before_joining
-        return self._timed
+            return self._timers_before_joining
+        return self._timers
 
     def _wake_formation(self, now: float) -> list[Step]:
         return [*self._formation.wake(now), *self._joiner.try_to_form(now)]
@@ -519,20 +519,20 @@ class Node:
 
     # Finishing an input
 
-    def _finish(self, steps: Sequence[Step], now: float, earlier: Iterable[Send] = ()) -> tuple[Effect, ...]:
+    def _finish(self, steps: Sequence[Step], now: float, unsent: Iterable[Send] = ()) -> tuple[Effect, ...]:
         """
         Finishes an input: reacts to its changes, merges its writes into one, and puts that write first.
 
-        The order ensures that no peer or client hears of a change before it is persisted. `earlier` contains
+        The order ensures that no peer or client hears of a change before it is persisted. `unsent` contains
         packets that previous inputs left unsent.
         """
-        steps, self._restored = [*self._restored, *steps], []
+        steps, self._restore_steps = [*self._restore_steps, *steps], []
         if self._joiner.genesis is not None and all(map(_keeps_identity, steps)):
             steps += self._consequences(now)
         write = self._write(steps)
         if write and any(record.raises_mark for record in write[0].put):
             self._manager.rollback.raise_soon(now)
-        return (*write, *earlier, *self._effects(steps))
+        return (*write, *unsent, *self._effects(steps))
 
     def _consequences(self, now: float) -> list[Step]:
         """Applies new decisions, and lets waiting requests, refills and timers react to all changes."""
@@ -548,8 +548,8 @@ class Node:
 
         For example, waiting clients get the addresses of a grant before the next message can request them.
         """
-        follows = steps and self._joiner.genesis is not None and all(map(_keeps_identity, steps))
-        return [*steps, *self._consequences(now)] if follows else [*steps]
+        has_consequences = steps and self._joiner.genesis is not None and all(map(_keeps_identity, steps))
+        return [*steps, *self._consequences(now)] if has_consequences else [*steps]
 
     def _write(self, steps: Sequence[Step]) -> tuple[Persist, ...]:
         """Merges the cooldown changes and all writes before this identity ends into at most one write."""

@@ -18,7 +18,7 @@ from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.gossip.seal import OVERHEAD_BYTES
 from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.codec import Dialect, Wire
+from weaveipam.core.protocol.codec import PacketCodec, Wire
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Report, Send
 from weaveipam.core.protocol.keyring import Key
 from weaveipam.core.protocol.messages import UNFORMED, Header, Message
@@ -63,16 +63,17 @@ class Packets:
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """The incremental encoders in progress, by target and number of messages."""
-        self._ballot_cache: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
+        self._ballot_cache: deque[tuple[PacketCodec, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
         """The most recently encoded ballot messages, each with its codec and its bytes."""
         self.set_cluster_id(UNFORMED)
 
     def set_cluster_id(self, cluster_id: bytes) -> None:
         """Sets the cluster ID in the header of all subsequent packets."""
         self._cluster_id = cluster_id
-        header = Header(cluster_id, self._me, self._endpoint, self._wire.own.version)
+        header = Header(cluster_id, self._me, self._endpoint, self._wire.current.version)
         self._headers = {
-            dialect.version: dialect.encode_header(header) for dialect in (self._wire.own, self._wire.common)
+            packet_codec.version: packet_codec.encode_header(header)
+            for packet_codec in (self._wire.current, self._wire.previous)
         }
         self._formed = cluster_id != UNFORMED
 
@@ -99,8 +100,8 @@ class Packets:
 
     def handle_unsupported(self, header: Header, now: float) -> tuple[Report | Send, ...]:
         """Returns the reports and the reply, if any, for a packet with an unsupported version."""
-        answered, reports = self._versions.handle_unsupported(header, now)
-        return (*reports, *(self.sends(header.endpoint, ()) if answered else ()))
+        should_reply, reports = self._versions.handle_unsupported(header, now)
+        return (*reports, *(self.sends(header.endpoint, ()) if should_reply else ()))
 
     def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
         """Reports the sender of a message if the message shows that its release is too old."""
@@ -120,38 +121,40 @@ class Packets:
             messages: The messages to send.
             stream: Whether to use a stream. Messages that exceed `BULK_BYTES` in total always use one.
         """
-        if any(type(each) is ConfigShare and len(each.config.pools) > ENCODE_BATCH for each in messages):
+        if any(type(item) is ConfigShare and len(item.config.pools) > ENCODE_BATCH for item in messages):
             if len(self._unfinished) < UNFINISHED_MAX:
                 self._unfinished.setdefault(
                     (target, len(messages)), self._encode_incrementally(target, messages)
                 )
             return
-        dialect, own = self._versions.dialect(target), self._wire.own
-        entries = [self._encode(dialect, message) for message in messages]
+        packet_codec, current_codec = self._versions.codec_for(target), self._wire.current
+        entries = [self._encode(packet_codec, message) for message in messages]
         if all(entries) or self._versions.is_known(target):
-            yield from self._pack(target, dialect, list(filter(None, entries)), stream=stream)
+            yield from self._pack(target, packet_codec, list(filter(None, entries)), stream=stream)
             return
         # The receiver's version is unknown. Messages that the older version lacks, whose entry is empty, go
         # into separate packets in this daemon's version.
         for is_new, group in groupby(zip(messages, entries, strict=True), lambda pair: not pair[1]):
-            run = [entry or own.encode_message(message) for message, entry in group]
-            yield from self._pack(target, own if is_new else dialect, list(filter(None, run)), stream=stream)
+            encoded = [entry or current_codec.encode_message(message) for message, entry in group]
+            yield from self._pack(
+                target, current_codec if is_new else packet_codec, list(filter(None, encoded)), stream=stream
+            )
 
-    def _encode(self, dialect: Dialect, message: Message) -> bytes:
+    def _encode(self, packet_codec: PacketCodec, message: Message) -> bytes:
         """
         Encodes a message, with a cache for ballot messages.
 
         A ballot sends the same message to every member, and that message can list all members.
         """
         if type(message) is not Prepare and type(message) is not Accept:
-            return dialect.encode_message(message)
+            return packet_codec.encode_message(message)
         # The cache is not a dict, because hashing would read the whole message, whereas `==` skips the parts
         # that are identical objects.
-        for earlier_dialect, earlier, entry in self._ballot_cache:
-            if earlier_dialect is dialect and earlier == message:
+        for cached_codec, cached_message, entry in self._ballot_cache:
+            if cached_codec is packet_codec and cached_message == message:
                 return entry
-        entry = dialect.encode_message(message)
-        self._ballot_cache.appendleft((dialect, message, entry))
+        entry = packet_codec.encode_message(message)
+        self._ballot_cache.appendleft((packet_codec, message, entry))
         return entry
 
     @property
@@ -171,48 +174,50 @@ class Packets:
         self, target: Endpoint, messages: Sequence[Message]
     ) -> Iterator[Sequence[Send] | None]:
         """Encodes a large packet incrementally. Yields None after each increment, and finally the packet."""
-        dialect, entries = self._versions.dialect(target), []
+        packet_codec, entries = self._versions.codec_for(target), []
         for count, message in enumerate(messages, 1):
             if isinstance(message, ConfigShare):
-                entries.append((yield from dialect.encode_incrementally(message, ENCODE_BATCH)))
+                entries.append((yield from packet_codec.encode_incrementally(message, ENCODE_BATCH)))
             else:
-                entries.append(dialect.encode_message(message))
+                entries.append(packet_codec.encode_message(message))
             if count % ENCODE_BATCH == 0 or len(entries[-1]) > BULK_BYTES:
                 yield None
-        yield [*self._pack(target, dialect, list(filter(None, entries)), stream=True)]
+        yield [*self._pack(target, packet_codec, list(filter(None, entries)), stream=True)]
 
     def _pack(
-        self, target: Endpoint, dialect: Dialect, entries: list[bytes], *, stream: bool
+        self, target: Endpoint, packet_codec: PacketCodec, entries: list[bytes], *, stream: bool
     ) -> Iterator[Send]:
         """Yields the packets for messages that are already encoded in one protocol version."""
         if stream or sum(map(len, entries)) > BULK_BYTES:
             if entries:
                 # No legitimate request needs more than one packet. Anything that is truncated here is
                 # repaired by a later comparison.
-                yield self._packet(target, dialect, entries[: codec.MESSAGES_MAX], Channel.STREAM)
+                yield self._packet(target, packet_codec, entries[: codec.MESSAGES_MAX], Channel.STREAM)
             return
         batch: list[bytes] = []
         for entry in entries:
-            if batch and self._room(dialect, batch) < len(entry):
-                yield self._datagram(target, dialect, batch)
+            if batch and self._room(packet_codec, batch) < len(entry):
+                yield self._datagram(target, packet_codec, batch)
                 batch = []
             batch.append(entry)
-        yield self._datagram(target, dialect, batch)
+        yield self._datagram(target, packet_codec, batch)
 
-    def _datagram(self, target: Endpoint, dialect: Dialect, entries: list[bytes]) -> Send:
+    def _datagram(self, target: Endpoint, packet_codec: PacketCodec, entries: list[bytes]) -> Send:
         """Builds a datagram and fills its spare room with gossip, or uses a stream if it is too long."""
-        room = self._room(dialect, entries)
+        room = self._room(packet_codec, entries)
         if room < 0:
-            return self._packet(target, dialect, entries, Channel.STREAM)
+            return self._packet(target, packet_codec, entries, Channel.STREAM)
         if self._formed:
-            entries += filter(None, map(dialect.encode_message, self._gossip.piggyback(room)))
-        return self._packet(target, dialect, entries, Channel.DATAGRAM)
+            entries += filter(None, map(packet_codec.encode_message, self._gossip.piggyback(room)))
+        return self._packet(target, packet_codec, entries, Channel.DATAGRAM)
 
-    def _room(self, dialect: Dialect, entries: list[bytes]) -> int:
+    def _room(self, packet_codec: PacketCodec, entries: list[bytes]) -> int:
         """Returns the bytes left in a datagram with these messages, which is negative if they do not fit."""
-        head = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._headers[dialect.version])
-        return DATAGRAM_BYTES_MAX - head - sum(map(len, entries))
+        overhead_bytes = OVERHEAD_BYTES + codec.FRAME_BYTES + len(self._headers[packet_codec.version])
+        return DATAGRAM_BYTES_MAX - overhead_bytes - sum(map(len, entries))
 
-    def _packet(self, target: Endpoint, dialect: Dialect, entries: Sequence[bytes], channel: Channel) -> Send:
-        content = dialect.join_content([self._headers[dialect.version], *entries])
+    def _packet(
+        self, target: Endpoint, packet_codec: PacketCodec, entries: Sequence[bytes], channel: Channel
+    ) -> Send:
+        content = packet_codec.join_content([self._headers[packet_codec.version], *entries])
         return Send(target, self._security.seal(content, stream=channel is Channel.STREAM), channel)

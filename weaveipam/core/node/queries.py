@@ -38,8 +38,8 @@ from weaveipam.core.protocol.requests.remote import GetReplicas, GetReport, Memb
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.core.protocol.requests.settings import GetKeyring
 from weaveipam.core.protocol.requests.status import (
-    Forming,
-    GetForming,
+    FormationStatus,
+    GetFormationStatus,
     GetMembers,
     GetRing,
     GetServicePools,
@@ -120,7 +120,7 @@ class Queries:
                 )
             case GetStatus():
                 return self._status(query, now)
-            case GetForming():
+            case GetFormationStatus():
                 return self._forming(now)
             case GetMembers():
                 return self._members(now)
@@ -222,16 +222,16 @@ class Queries:
         identities = self._identities()
         removed = set(self._removed(query.names))
         # A daemon that owns nothing is known only to the electors, and to members that have met it.
-        known = identities.union(removed, self._formation.known.all())
-        found: set[Peer] = set()
+        candidates = identities.union(removed, self._formation.known.all())
+        targets: set[Peer] = set()
         for name in query.names:
-            matches = sorted(peer for peer in known if name in (peer.name, str(peer)))
+            matches = sorted(peer for peer in candidates if name in (peer.name, str(peer)))
             if name in (self._me.name, str(self._me)):
                 others = set(matches) - {self._me}
                 if not others:
                     detail = f"{name} is this daemon. To take it out of the cluster: weaveipam leave"
                     return Refusal(Reason.INVALID, detail)
-                found |= others
+                targets |= others
                 continue
             if not matches:
                 suggestion = did_you_mean(name, sorted({peer.name for peer in identities} - {self._me.name}))
@@ -239,8 +239,8 @@ class Queries:
                 return Refusal(Reason.NOT_FOUND, detail, Cause.UNKNOWN_MEMBER, name)
             member = self._gossip.members.get(name)  # None for `name#incarnation`
             has_new_identity = member is not None and member.present and len(matches) > 1
-            found.update(matches[:-1] if has_new_identity else matches)
-        self._removal_targets = frozenset(found - removed)
+            targets.update(matches[:-1] if has_new_identity else matches)
+        self._removal_targets = frozenset(targets - removed)
         return tuple(sorted(self._removal_targets))
 
     def _identities(self) -> set[Peer]:
@@ -265,8 +265,8 @@ class Queries:
         if self._me in state.electors:
             return identities
         members = self._gossip.members
-        met = {peer for peer in self._formation.known.all() if is_earlier(peer, members)}
-        return identities.union(met, (member.peer for member in members.all()))
+        earlier_identities = {peer for peer in self._formation.known.all() if is_earlier(peer, members)}
+        return identities.union(earlier_identities, (member.peer for member in members.all()))
 
     def _removed(self, names: Collection[str]) -> list[Peer]:
         removed = self._decisions.acceptor.state.config.removed
@@ -368,8 +368,8 @@ class Queries:
         problems: Sequence[Problem] = ()
         if query.check:
             # Problems that concern no pool are reported only with the first page.
-            is_later = page is not None and page.after
-            problems = audit(self._local, page) if is_later else self._check(now, page).problems
+            is_later_page = page is not None and page.after
+            problems = audit(self._local, page) if is_later_page else self._check(now, page).problems
         return MemberReport(
             version=__version__,
             state=state,
@@ -385,50 +385,54 @@ class Queries:
     def _status(self, query: GetStatus, now: float) -> Status:
         only_pools = query.only_pools
         state, why = self._state(now)
-        found = self._conflicts() if only_pools is None else Conflicts((), (), ())
+        conflicts = self._conflicts() if only_pools is None else Conflicts((), (), ())
         owners = self._owners() if only_pools is None else ()
         members = self._gossip.members
-        known = len(members.all()) if self._cluster_id else 0
-        alive = len(members.alive()) if self._cluster_id else 0
+        other_count = len(members.all()) if self._cluster_id else 0
+        alive_count = len(members.alive()) if self._cluster_id else 0
         return Status(
             peer=self._me,
             ready=state == "ready",
             state=state,
             why_not_ready=why,
             cluster_id=self._cluster_id.hex(),
-            members_alive=alive + 1,
-            members_total=known + 1,
+            members_alive=alive_count + 1,
+            members_total=other_count + 1,
             pools=views.pool_uses(self._local, self._reachable(), self._pools(query.page, only_pools)),
             pending=len(self._manager.waiting),
             outgoing=len(self._manager.donor.grants),
             conflicts=(
-                *[conflict_problem.detail for conflict_problem in conflict_problems(found)][:CONFLICTS_MAX],
+                *[conflict_problem.detail for conflict_problem in conflict_problems(conflicts)][
+                    :CONFLICTS_MAX
+                ],
                 *self._formation.other_clusters.conflicts(now),
             ),
             version=__version__,
             sealed=self._security.sealed,
-            foreign=sum(foreign.range.size for foreign in found.foreign),
-            unadopted=sum(foreign.range.size for foreign in found.foreign if not foreign.adopted),
-            lent=sum(lent_out.range.size for lent_out in found.lent),
-            twice=sum(used_twice.range.size for used_twice in found.twice),
+            foreign=sum(foreign.range.size for foreign in conflicts.foreign),
+            unprotected=sum(foreign.range.size for foreign in conflicts.foreign if not foreign.adopted),
+            lent=sum(loan.range.size for loan in conflicts.lent),
+            duplicates=sum(duplicate.range.size for duplicate in conflicts.duplicates),
             closed=tuple(sorted(filter(self._local.trust.is_closed, owners))),
         )
 
     def _routes(self, query: GetRouting, now: float) -> RoutingView:
         known = self._manager.serving and not self._startup.newcomer
         state, moves = self._state(now)[0], self._gossip.members.moves
-        borrowed = self._manager.reclaimer.foreign_in_use()
-        return self._routing.respond(query, self._local, borrowed, state, moves, known=known)
+        foreign_ranges = self._manager.reclaimer.foreign_in_use()
+        return self._routing.respond(query, self._local, foreign_ranges, state, moves, known=known)
 
     def _host_of(self, name: str) -> str | None:
         member = self._gossip.members.get(name)
         return None if member is None else member.endpoint.host
 
-    def _forming(self, now: float) -> Forming:
+    def _forming(self, now: float) -> FormationStatus:
         me = self._gossip.members.me
         alive = self._gossip.members.alive_count if self._cluster_id else 0
-        answered = () if self._cluster_id else self._formation.answered()
-        return Forming(now, self._me, me.endpoint, self._cluster_id.hex(), alive, answered, self._checked_at)
+        unformed_peers = () if self._cluster_id else self._formation.answered()
+        return FormationStatus(
+            now, self._me, me.endpoint, self._cluster_id.hex(), alive, unformed_peers, self._checked_at
+        )
 
     def _state(self, now: float) -> tuple[str, str]:
         """Returns the daemon's state as shown in its status, and the reason if it is not ready."""

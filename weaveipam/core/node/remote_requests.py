@@ -40,7 +40,7 @@ from weaveipam.core.protocol.requests.remote import (
     ClaimResults,
     Claims,
     ClaimsDone,
-    ClaimsWanted,
+    ClaimsRequested,
     GetReplicas,
     GetReport,
     MemberReply,
@@ -66,7 +66,7 @@ REPEAT_S = 0.25
 """Seconds until an unacknowledged request is retransmitted. The interval doubles each time."""
 NAME_CHECK_S = 0.05
 """Seconds between checks whether a decision has reassigned the names of a silent owner."""
-RELEASES_MAX = 1024
+CACHED_REPLIES_MAX = 1024
 """How many replies to releases, and to batches of claims, are cached in case of a retransmission."""
 LOCAL_REQUEST_ID = -1
 """The request ID under which this daemon serves its own share of a forwarded request. No client has it."""
@@ -82,10 +82,10 @@ class _Inquiry:
     request_id: int
     request: MemberRequest
     deadline: float
-    follows: bool
+    follows_referrals: bool
     """Whether to also query the members that replies refer to. False if the client specified the members."""
     responses: list[MemberResponse] = field(default_factory=list)
-    open: dict[int, Peer] = field(default_factory=dict)
+    awaiting_reply: dict[int, Peer] = field(default_factory=dict)
     """The members that have been queried and have not replied yet, by request number."""
     asked: set[Peer] = field(default_factory=set)
     retry: Retry = field(default_factory=lambda: Retry(REPEAT_S))
@@ -143,23 +143,26 @@ class RemoteRequests:
             return [Reply(request_id, targets)]
         if request.request is None:
             return [Reply(request_id, MemberResponses((), self._describe_silent(targets, now)))]
-        inquiry = _Inquiry(request_id, request.request, now + request.wait_s, follows=not request.names)
+        inquiry = _Inquiry(
+            request_id, request.request, now + request.wait_s, follows_referrals=not request.names
+        )
         self._inquiries[request_id] = inquiry
         steps = self._send(inquiry, targets, now)
-        if inquiry.follows and _names_in(inquiry.request) is not None:
+        if inquiry.follows_referrals and _names_in(inquiry.request) is not None:
             inquiry.name_check_at = now + REPEAT_S
-            if not all(map(self._is_present, inquiry.open.values())):
+            if not all(map(self._is_present, inquiry.awaiting_reply.values())):
                 steps += self._check_name_owners(inquiry, now)
         return [*steps, *self._finish(inquiry, now)]
 
     def _receive(self, sender: Peer, response: RemoteResponse, now: float) -> list[Step]:
         """Handles a member's reply. Late and duplicate replies are ignored."""
         inquiry = next(
-            (inquiry for inquiry in self._inquiries.values() if response.request in inquiry.open), None
+            (inquiry for inquiry in self._inquiries.values() if response.request in inquiry.awaiting_reply),
+            None,
         )
-        if inquiry is None or inquiry.open[response.request] != sender:
+        if inquiry is None or inquiry.awaiting_reply[response.request] != sender:
             return []
-        del inquiry.open[response.request]
+        del inquiry.awaiting_reply[response.request]
         content: MemberReply | None = response.refused or response.replicas or response.claims
         content = content or response.allocations or response.released or response.report or response.history
         if content is None:
@@ -188,7 +191,7 @@ class RemoteRequests:
                 steps += self._check_name_owners(inquiry, now)
             if inquiry.retry.at <= now < inquiry.deadline:
                 inquiry.retry.again(now)
-                for number, peer in inquiry.open.items():
+                for number, peer in inquiry.awaiting_reply.items():
                     steps += self._send_request(number, peer, inquiry.request)
             steps += self._finish(inquiry, now)
         return steps
@@ -199,17 +202,17 @@ class RemoteRequests:
             return self._serve(header, message, now)
         return self._receive(header.sender, message, now)
 
-    def pass_on(self, read: HistoryRead, now: float) -> list[Step]:
+    def deliver_history(self, read: HistoryRead, now: float) -> list[Step]:
         """Delivers the allocation history to the member that requested it, which may be this one."""
         return self._deliver(_wrap_reply(read.effect.number, read.history), read.effect.asker, now)
 
     def finish_claims(self, done: ClaimsDone, now: float) -> list[Step]:
         """Delivers the results of a batch of claims to the member that sent it, which may be this one."""
-        wanted = done.wanted
-        response = _wrap_reply(wanted.number, done.results)
-        if (wanted.sender, wanted.number) in self._claimed:
-            self._claimed[wanted.sender, wanted.number] = response
-        return self._deliver(response, wanted.asker, now)
+        requested = done.wanted
+        response = _wrap_reply(requested.number, done.results)
+        if (requested.sender, requested.number) in self._claimed:
+            self._claimed[requested.sender, requested.number] = response
+        return self._deliver(response, requested.asker, now)
 
     def _deliver(self, response: RemoteResponse, asker: Endpoint | None, now: float) -> list[Step]:
         if asker is None:
@@ -226,7 +229,9 @@ class RemoteRequests:
         if message.history is not None:
             return [self._read_history(message.history, message.request, header.endpoint)]
         if message.claims is not None:
-            return self._claim(ClaimsWanted(message.claims, header.sender, message.request, header.endpoint))
+            return self._claim(
+                ClaimsRequested(message.claims, header.sender, message.request, header.endpoint)
+            )
         request = message.replicas or message.allocations or message.release or message.report
         if request is None:
             refused = Refused(
@@ -237,20 +242,20 @@ class RemoteRequests:
         response = _wrap_reply(message.request, content)
         if message.release is not None:
             self._released[header.sender, message.request] = response
-            if len(self._released) > RELEASES_MAX:
+            if len(self._released) > CACHED_REPLIES_MAX:
                 self._released.popitem(last=False)
         return [*steps, *self._reply(header, message, response, now)]
 
-    def _claim(self, wanted: ClaimsWanted) -> list[Step]:
+    def _claim(self, requested: ClaimsRequested) -> list[Step]:
         """Asks the daemon to perform a batch of claims, only once even if the request is retransmitted."""
-        key = wanted.sender, wanted.number
+        key = requested.sender, requested.number
         if key in self._claimed:
             response = self._claimed[key]
-            return [SendMessage(wanted.asker, response)] if wanted.asker and response else []
+            return [SendMessage(requested.asker, response)] if requested.asker and response else []
         self._claimed[key] = None
-        if len(self._claimed) > RELEASES_MAX:
+        if len(self._claimed) > CACHED_REPLIES_MAX:
             self._claimed.popitem(last=False)
-        return [Notify(wanted)]
+        return [Notify(requested)]
 
     def _reply(
         self, header: Header, message: RemoteRequest, response: RemoteResponse, now: float
@@ -271,17 +276,16 @@ class RemoteRequests:
 
     def _members_named(self, names: Iterable[str]) -> list[Peer] | Refusal:
         """Returns the identities of the members with the given names, or a `Refusal` if a name is unknown."""
-        found: list[Peer] = []
+        peers: list[Peer] = []
         for name in dict.fromkeys(names):
             member = self._members.get(name)
             if member is None:
-                known = [peer.name for peer in self._members.identities()]
-                detail = (
-                    f"there is no member {name}.{did_you_mean(name, known)} To list them: weaveipam members"
-                )
+                member_names = [peer.name for peer in self._members.identities()]
+                suggestion = did_you_mean(name, member_names)
+                detail = f"there is no member {name}.{suggestion} To list them: weaveipam members"
                 return Refusal(Reason.NOT_FOUND, detail, Cause.UNKNOWN_MEMBER, name)
-            found.append(member.peer)
-        return found
+            peers.append(member.peer)
+        return peers
 
     def _relevant_members(self, request: MemberRequest | None) -> list[Peer]:
         """Returns the members to query: this daemon, and the requested addresses' owners or else all."""
@@ -292,20 +296,20 @@ class RemoteRequests:
             runs = list(self._local.rings[ring].within(addresses))
             donors = {peer for peer in map(self._local.current_holder, runs) if not removed(peer)}
             return [me, *sorted({*donors, *(run.owner for run in runs)} - {me})]
-        known = {*self._members.identities(), *self._local.rings.owners}
-        return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
+        candidates = {*self._members.identities(), *self._local.rings.owners}
+        return [me, *sorted(peer for peer in candidates if peer != me and not removed(peer))]
 
     def _check_name_owners(self, inquiry: _Inquiry, now: float) -> list[Step]:
         """Requests a decision that reassigns the unused names of silent owners, and queries the new ones."""
         steps: list[Step] = []
         owners = self._relevant_members(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:
-            inquiry.responses, inquiry.open, inquiry.asked = [], {}, set()
+            inquiry.responses, inquiry.awaiting_reply, inquiry.asked = [], {}, set()
             steps += self._send(inquiry, owners, now)
-        sought = [self._names.seek(place, now) for place in self._names_at_silent_owners(inquiry)]
+        are_pending = [self._names.seek(place, now) for place in self._names_at_silent_owners(inquiry)]
         inquiry.owners, inquiry.awaits_decision, inquiry.name_check_at = (
             set(owners),
-            any(sought),
+            any(are_pending),
             now + NAME_CHECK_S,
         )
         return steps
@@ -320,13 +324,13 @@ class RemoteRequests:
         place = _names_in(inquiry.request)
         assert place is not None, "only requests for names are sought"
         ring, addresses = place
-        silent, found = set(inquiry.open.values()), {}
+        silent, name_by_owner = set(inquiry.awaiting_reply.values()), {}
         for run in self._local.rings[ring].within(addresses):
             holder, middle = self._local.current_holder(run), (run.start + run.stop) // 2
-            is_spare = run.size > 1 and not self._is_present(holder)
-            if holder in silent and (addresses.size == 1 or is_spare):
-                found[holder] = (ring, Range(middle, middle + 1))
-        return list(found.values())
+            may_be_unused = run.size > 1 and not self._is_present(holder)
+            if holder in silent and (addresses.size == 1 or may_be_unused):
+                name_by_owner[holder] = (ring, Range(middle, middle + 1))
+        return list(name_by_owner.values())
 
     def _send(self, inquiry: _Inquiry, targets: Iterable[Peer], now: float) -> list[Step]:
         steps: list[Step] = []
@@ -339,7 +343,7 @@ class RemoteRequests:
                 steps += [*done, *self._add(inquiry, peer, content, now)]
                 continue
             number = self._rng.getrandbits(63)
-            inquiry.open[number] = peer
+            inquiry.awaiting_reply[number] = peer
             steps += self._send_request(number, peer, inquiry.request)
         inquiry.retry.start(now)
         return steps
@@ -364,7 +368,7 @@ class RemoteRequests:
                 message = RemoteRequest(number, replicas=request)
             case Claims():
                 if peer == self._local.me:
-                    return self._claim(ClaimsWanted(request, peer, number, None))
+                    return self._claim(ClaimsRequested(request, peer, number, None))
                 message = RemoteRequest(number, claims=request)
         return [SendMessage(member.endpoint, message)]
 
@@ -377,31 +381,37 @@ class RemoteRequests:
     def _add(self, inquiry: _Inquiry, peer: Peer, content: MemberReply, now: float) -> list[Step]:
         """Records a member's reply, and queries any further members that the reply refers to."""
         inquiry.responses.append(MemberResponse(peer, content))
-        if not (inquiry.follows and isinstance(content, Allocations)):
+        if not (inquiry.follows_referrals and isinstance(content, Allocations)):
             return []
         others = [other for other in content.elsewhere if other not in inquiry.asked]
         return self._send(inquiry, others, now) if others else []
 
     def _finish(self, inquiry: _Inquiry, now: float) -> list[Step]:
         """Responds to the client at its deadline, or once no reachable member or decision is awaited."""
-        is_open = inquiry.awaits_decision and bool(inquiry.open)
-        if now < inquiry.deadline and (is_open or any(map(self._is_present, inquiry.open.values()))):
+        awaits_reassignment = inquiry.awaits_decision and bool(inquiry.awaiting_reply)
+        if now < inquiry.deadline and (
+            awaits_reassignment or any(map(self._is_present, inquiry.awaiting_reply.values()))
+        ):
             return []
         if self._inquiries.pop(inquiry.request_id, None) is None:
             return []
-        silent = self._describe_silent(inquiry.open.values(), now)
+        silent = self._describe_silent(inquiry.awaiting_reply.values(), now)
         responses = tuple(sorted(inquiry.responses, key=lambda response: response.peer))
         reply = Reply(inquiry.request_id, MemberResponses(responses, silent))
-        here = next((response.response for response in responses if response.peer == self._local.me), None)
-        if isinstance(inquiry.request, Release) and isinstance(here, Released):
-            return self._releases.respond(inquiry.request, here, reply, partial(Reply, reply.request_id), now)
+        local_response = next(
+            (response.response for response in responses if response.peer == self._local.me), None
+        )
+        if isinstance(inquiry.request, Release) and isinstance(local_response, Released):
+            return self._releases.respond(
+                inquiry.request, local_response, reply, partial(Reply, reply.request_id), now
+            )
         return [reply]
 
     def _describe_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:
-        gone = {peer for peer in peers if not self._is_present(peer)}
-        advice = self._local.advise(gone) if gone else ""
+        unreachable = {peer for peer in peers if not self._is_present(peer)}
+        advice = self._local.advise(unreachable) if unreachable else ""
         return tuple(
-            self._describe_member(peer, advice if peer in gone else "", now) for peer in sorted(peers)
+            self._describe_member(peer, advice if peer in unreachable else "", now) for peer in sorted(peers)
         )
 
     def _describe_member(self, peer: Peer, advice: str, now: float) -> SilentMember:

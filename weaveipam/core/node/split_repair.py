@@ -32,7 +32,7 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity
 
 SUFFIX = "-split"
 """The name suffix of the pool that replaces a lost pool, if the lost pool conflicts with an existing one."""
-STEM_MAX = 48
+NAME_PREFIX_MAX = 48
 """The most characters of the lost pool's name that precede `SUFFIX`, so that the result is a valid name."""
 
 
@@ -66,7 +66,7 @@ class SplitRepair:
         """Proposes the next missing pool, and asks the electors to add this member to the roster."""
         if now < self.wake_at:
             return []
-        steps = [*self._ask_for_admission(), *self._ask_for_pool(now)]
+        steps = [*self._ask_for_admission(), *self._propose_pool(now)]
         is_done = not self._lost and self._admitted_by is None
         self.wake_at = math.inf if is_done else now + 2 * self._local.settings.inquiry_s
         return steps
@@ -85,7 +85,7 @@ class SplitRepair:
             if member
         ]
 
-    def _ask_for_pool(self, now: float) -> list[Step]:
+    def _propose_pool(self, now: float) -> list[Step]:
         proposer, readiness = self._decisions.proposer, self._local.readiness
         if self._proposed in proposer.changes or not (readiness.voting and readiness.admitted):
             return []
@@ -95,7 +95,7 @@ class SplitRepair:
             return []
         pool = self._lost.pop(0)
         self._lost.append(pool)  # rotate, so that a rejected pool blocks no other
-        self._proposed = change_for(pool, config)
+        self._proposed = restoring_change(pool, config)
         return proposer.want(self._proposed, now)
 
 
@@ -107,23 +107,25 @@ def pools_in_use(
 
     With `only_own`, allocations whose addresses another member owns are ignored.
     """
-    gone = {span.ring: span.ranges for span in added_ranges(after, before)} if local.allocations else {}
+    removed_ranges = (
+        {span.ring: span.ranges for span in added_ranges(after, before)} if local.allocations else {}
+    )
 
     def is_used(ring: RingId, part: PoolRange) -> bool:
         return any(
-            not allocation.waits and not (only_own and local.foreign.includes(allocation))
-            for addresses in meeting(gone.get(ring, ()), part.range)
+            not allocation.is_idle and not (only_own and local.foreign.includes(allocation))
+            for addresses in meeting(removed_ranges.get(ring, ()), part.range)
             for allocation in local.allocations.within(ring, addresses)
         )
 
     return [
         pool
-        for pool in (before if gone else ())
+        for pool in (before if removed_ranges else ())
         if any(is_used(RingId(pool.network, part.family), part) for part in pool.ranges)
     ]
 
 
-def change_for(pool: Pool, config: ClusterConfig) -> Change:
+def restoring_change(pool: Pool, config: ClusterConfig) -> Change:
     """
     Returns the next change that brings the addresses of a lost pool back into a configuration.
 
@@ -132,17 +134,17 @@ def change_for(pool: Pool, config: ClusterConfig) -> Change:
     """
     if not config.has_network(pool.network):
         return ChangeNetwork(pool.network, exists=True)
-    whole = ChangePool(pool.name, None, pool)
-    if not isinstance(request_for(whole, config), Refusal):
-        return whole
-    name = pool.name[:STEM_MAX] + SUFFIX
+    unchanged = ChangePool(pool.name, None, pool)
+    if not isinstance(request_for(unchanged, config), Refusal):
+        return unchanged
+    name = pool.name[:NAME_PREFIX_MAX] + SUFFIX
     current = config.pool(name)
-    ranges = [*_pieces(pool, added_ranges(config.pools, [pool])), *(current.ranges if current else ())]
+    ranges = [*_ranges_within(pool, added_ranges(config.pools, [pool])), *(current.ranges if current else ())]
     ranges.sort(key=lambda part: (part.family, part.range))
     return ChangePool(name, current, Pool(name, pool.network, tuple(ranges), True, manual=pool.manual))
 
 
-def _pieces(pool: Pool, spans: Sequence[RingRanges]) -> list[PoolRange]:
+def _ranges_within(pool: Pool, spans: Sequence[RingRanges]) -> list[PoolRange]:
     """Returns the parts of a pool's ranges that lie within `spans`."""
     return [
         PoolRange(

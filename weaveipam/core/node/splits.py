@@ -13,14 +13,14 @@ from dataclasses import replace
 
 from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.node.split_repair import SplitRepair, pools_in_use
-from weaveipam.core.protocol.config_digest import PoolSum, config_digest
+from weaveipam.core.protocol.config_digest import PoolDigestSum, config_digest
 from weaveipam.core.protocol.decisions import ClusterConfig, differences
 from weaveipam.core.protocol.effects import Report, SendMessage, Step
 from weaveipam.core.protocol.messages import Header, Message
 from weaveipam.core.protocol.messages.voting import (
     AdmissionVote,
     ConfigShare,
-    ConfigSum,
+    ConfigSummary,
     DecisionDigest,
     DecisionMessage,
     Prepare,
@@ -47,7 +47,7 @@ class Splits:
         self.repair = SplitRepair(decisions, local, membership)
         self._hashed: ClusterConfig | None = None
         """The configuration whose digest was most recently added to `_history`."""
-        self._pools = PoolSum()
+        self._pools = PoolDigestSum()
         self._history: dict[int, int] = {}
         """The digests of this member's recent configurations, by decision number in ascending order."""
         self._compare_at = -math.inf
@@ -85,10 +85,12 @@ class Splits:
         return replace(message, history=tuple(map(DecisionDigest._make, self._history.items())))
 
     def summary(self, header: Header) -> list[SendMessage]:
-        """Returns the `ConfigSum` for a member."""
+        """Returns the `ConfigSummary` for a member."""
         state = self._acceptor.state
         return [
-            SendMessage(header.endpoint, ConfigSum(state.config.number, self.digest, state.vote is not None))
+            SendMessage(
+                header.endpoint, ConfigSummary(state.config.number, self.digest, state.vote is not None)
+            )
         ]
 
     def compare(self, header: Header, now: float) -> list[SendMessage]:
@@ -100,10 +102,10 @@ class Splits:
 
     # Receiving
 
-    def receive(self, header: Header, message: DecisionMessage | ConfigSum, now: float) -> list[Step]:
+    def receive(self, header: Header, message: DecisionMessage | ConfigSummary, now: float) -> list[Step]:
         """Handles a consensus message. A proposer with a conflicting configuration gets no promise."""
         match message:
-            case ConfigSum():
+            case ConfigSummary():
                 differs = self._differs(message.number, message.digest)
                 return self._handle_conflict(header, message.digest, now) if differs else []
             case Prepare() if self._differs(message.number - 1, message.follows):
@@ -156,12 +158,15 @@ class Splits:
             return steps
         # Copy the sender's older digests. After a split, discard this member's own digests, because they
         # describe the abandoned configurations.
-        earlier = {number: digest for number, digest in message.history if number < config.number}
-        self._history = earlier if is_split else earlier | self._history
+        older_digests = {number: digest for number, digest in message.history if number < config.number}
+        self._history = older_digests if is_split else older_digests | self._history
         if not is_split:
             return steps
         self.repair.begin(before.pools, now)
-        return [*steps, *self._report(header, (before.number, digest), _outcome(before, config), now)]
+        return [
+            *steps,
+            *self._report(header, (before.number, digest), _describe_outcome(before, config), now),
+        ]
 
     def _report(self, header: Header, loser: tuple[int, int], outcome: str, now: float) -> list[Report]:
         """Reports a split once per `loser`, which is the number and digest of the abandoned configuration."""
@@ -178,7 +183,7 @@ class Splits:
         ]
 
 
-def _outcome(before: ClusterConfig, after: ClusterConfig) -> str:
+def _describe_outcome(before: ClusterConfig, after: ClusterConfig) -> str:
     names = [name for name, _, _ in differences(before.pools, after.pools) if not is_automatic_name(name)]
-    taken = "This daemon has taken the other result"
-    return f"{taken}, which differs in these pools: {listed(names)}" if names else taken
+    summary_text = "This daemon has taken the other result"
+    return f"{summary_text}, which differs in these pools: {listed(names)}" if names else summary_text

@@ -152,7 +152,7 @@ class Startup:
         duplicates = self._gossip.duplicates
         match message:
             case Sync() if (holder := duplicates.holder(header)) is not None:
-                return duplicates.refuse(header, holder, message.asked, serves=message.serves)
+                return duplicates.refuse(header, holder, message.process, serves=message.serves)
             case TableDigest() | Sync() | RingShare() | MemberShare():
                 return self._anti_entropy.receive(header, message, now, is_newcomer=self._has_joined)
             case Synced():
@@ -194,16 +194,18 @@ class Startup:
         if self._manager.serving or self._synced_at == math.inf:
             return []
         timeout_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_TIMEOUT_S
-        late = self._synced_at + timeout_s <= now
-        known = (rollback.confirmed and rollback.known) or (late and rollback.has_any_response)
-        return self.serve(now) if known else []
+        has_timed_out = self._synced_at + timeout_s <= now
+        is_confirmed = (rollback.confirmed and rollback.known) or (
+            has_timed_out and rollback.has_any_response
+        )
+        return self.serve(now) if is_confirmed else []
 
     def _serve_alone(self, now: float) -> list[Step]:
         """Starts serving without confirmation, and logs a warning if other daemons are known."""
         steps = self.serve(now)
         if self._formation.endpoints():
-            who = "member" if self._synced_at == math.inf else "witness of its mark"
-            detail = f"no {who} answered; serving from what this daemon owned when it stopped"
+            source = "member" if self._synced_at == math.inf else "witness of its mark"
+            detail = f"no {source} answered; serving from what this daemon owned when it stopped"
             steps.insert(0, Report.warning("serving-alone", detail=detail))
         return steps
 
@@ -220,12 +222,12 @@ class Startup:
         members = self._gossip.members
         self._sync.at = now + (REJOIN_S if self._manager.serving else self._sync.pause_s)
         if self._manager.serving and members.alive_count:
-            seen = frozenset(
+            live_endpoints = frozenset(
                 member.endpoint for member in members.alive() if member.state is MemberState.ALIVE
             )
             return [
                 SendMessage(endpoint, members.me.rumour())
-                for endpoint in sorted(self._formation.endpoints_to_greet(seen))
+                for endpoint in sorted(self._formation.endpoints_to_greet(live_endpoints))
             ]
         if (
             self._synced_at < math.inf
@@ -234,13 +236,13 @@ class Startup:
         ):
             return [*self._manager.rollback.ask(WITNESSES_ASKED)]
         alive = [member.endpoint for member in members.alive()]
-        known = alive or self._formation.endpoints()
-        messages = self._anti_entropy.ask(*self._rng.sample(known, min(len(known), SYNC_PEERS)))
+        endpoints = alive or self._formation.endpoints()
+        messages = self._anti_entropy.ask(*self._rng.sample(endpoints, min(len(endpoints), SYNC_PEERS)))
         if alive:
             self._sync.slow_down()
         elif self._saw_no_member:
             # Most known members may be gone. Probe them all, and sync next time with those that reply.
-            self._probe_queue = self._probe_queue or self._rng.sample(known, len(known))
+            self._probe_queue = self._probe_queue or self._rng.sample(endpoints, len(endpoints))
             messages += [
                 SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._probe_queue[:PROBED_MAX]
             ]

@@ -99,10 +99,10 @@ MESSAGES_MAX = (1 << 16) - 2
 FRAME_BYTES = 1 + 3
 """The framing overhead of a packet's content: the version byte and the msgpack array header."""
 
-SHARED_MAX = 1 << 14
+CACHED_MAX = 1 << 14
 """The number of messages in each encoding or decoding cache. Full caches take roughly 10 MB."""
 
-_SHARED_BYTES_MAX = 256
+_CACHED_BYTES_MAX = 256
 """The size of the largest message whose decoding is cached. It fits a typical rumour, or a few runs."""
 
 _MESSAGES: Mapping[int, type] = {
@@ -124,7 +124,7 @@ _MESSAGES: Mapping[int, type] = {
     16: anti_entropy.MemberShare,
     17: anti_entropy.Synced,
     45: transfer.PieceSurvey,
-    46: transfer.PieceFindings,
+    46: transfer.PieceAvailability,
     47: transfer.PieceRequest,
     50: voting.AdmissionRequest,
     51: voting.AdmissionVote,
@@ -136,7 +136,7 @@ _MESSAGES: Mapping[int, type] = {
     57: voting.Decided,
     58: voting.ConfigShare,
     59: voting.RemovalNotice,
-    90: voting.ConfigSum,
+    90: voting.ConfigSummary,
     91: voting.Candidacy,
     92: voting.CandidacyQuery,
     63: voting.NamePageQuery,
@@ -157,8 +157,8 @@ _MESSAGES: Mapping[int, type] = {
     70: remote.RemoteRequest,
     71: remote.RemoteResponse,
     80: profiles.Profile,
-    81: profiles.ProfileNews,
-    82: profiles.ProfileSum,
+    81: profiles.ProfileUpdate,
+    82: profiles.ProfileSummary,
     83: profiles.ProfileQuery,
 }
 """
@@ -214,16 +214,20 @@ set or removed from it.
 
 def _index_by_tag(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:
     """Returns tags by class and codecs by tag, skipping the classes in `style.omitted`."""
-    known = {tag: cls for tag, cls in classes.items() if cls.__name__ not in style.lacking}
-    return {cls: tag for tag, cls in known.items()}, {tag: codec_of(cls, style) for tag, cls in known.items()}
+    classes_by_tag = {tag: cls for tag, cls in classes.items() if cls.__name__ not in style.omitted}
+    return {cls: tag for tag, cls in classes_by_tag.items()}, {
+        tag: codec_of(cls, style) for tag, cls in classes_by_tag.items()
+    }
 
 
 assert set(_MESSAGES.values()) == set(get_args(Message)), "every message has a tag"
 assert set(_RECORDS.values()) == set(get_args(Record)), "every record has a tag"
-_RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(terse=True))
-_SHARED = (Rumour, Ownership)
+_RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(omits_defaults=True))
+_CACHED_CLASSES = (Rumour, Ownership)
 """The messages that are gossiped to many members, so that caching their encoding saves time."""
-_SHARED_TAGS = frozenset(bytes((tag,)) for tag, of in _MESSAGES.items() if of in _SHARED)
+_CACHED_TAGS = frozenset(
+    bytes((tag,)) for tag, message_class in _MESSAGES.items() if message_class in _CACHED_CLASSES
+)
 
 
 def _pack(value: Any) -> bytes:
@@ -259,7 +263,7 @@ class Schema:
     needed: frozenset[str] = field(default_factory=lambda: marked(Mark.NEEDED, *_MESSAGES.values()))
     """The fields with `Mark.NEEDED`, as `Class.field`."""
 
-    def lacks(self, version: int) -> frozenset[str]:
+    def newer_than(self, version: int) -> frozenset[str]:
         """Returns the names of the messages and fields that were introduced after `version`."""
         return frozenset(name for name, since in self.since.items() if since > version)
 
@@ -272,20 +276,20 @@ class VersionError(PeerError):
         self.header = header
 
 
-class Dialect:
+class PacketCodec:
     """Encodes and decodes packets in one wire version."""
 
     def __init__(self, schema: Schema, version: int) -> None:
-        lacking = schema.lacks(version)
-        style = Style(lacking, needed=lacking & schema.needed)
+        omitted_names = schema.newer_than(version)
+        style = Style(omitted_names, needed=omitted_names & schema.needed)
         self.version = version
         self._version_byte = bytes((version,))
         self._tags, self._codecs = _index_by_tag(schema.messages, style)
         self._header = codec_of(Header, style)
         self._pool = codec_of(Pool, style)
-        self._encode_shared = lru_cache(SHARED_MAX)(self._encode)
-        self._decode_shared = lru_cache(SHARED_MAX)(self._decode)
-        self._decode_header = lru_cache(SHARED_MAX)(self.decode_header)
+        self._encode_cached = lru_cache(CACHED_MAX)(self._encode)
+        self._decode_cached = lru_cache(CACHED_MAX)(self._decode)
+        self._decode_header = lru_cache(CACHED_MAX)(self.decode_header)
 
     def encode_message(self, message: Message) -> bytes:
         """
@@ -298,7 +302,7 @@ class Dialect:
             ValueError: A field is outside its limits.
         """
         if type(message) is Rumour or (type(message) is Ownership and len(message.runs) == 1):
-            return self._encode_shared(message)
+            return self._encode_cached(message)
         return self._encode(message)
 
     def encode_incrementally(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
@@ -359,8 +363,8 @@ class Dialect:
         messages = []
         for entry in rest:
             # A message starts with a one-byte array header, so its tag is the second byte.
-            shared = entry[1:2] in _SHARED_TAGS and len(entry) <= _SHARED_BYTES_MAX
-            message = self._decode_shared(entry) if shared else self._decode(entry)
+            is_cached = entry[1:2] in _CACHED_TAGS and len(entry) <= _CACHED_BYTES_MAX
+            message = self._decode_cached(entry) if is_cached else self._decode(entry)
             if message is not None:
                 messages.append(message)
         return header, tuple(messages)
@@ -397,11 +401,11 @@ class Wire:
     """The two wire versions that a release supports: its own and the previous one."""
 
     def __init__(self, schema: Schema) -> None:
-        self.own = Dialect(schema, schema.version)
+        self.current = PacketCodec(schema, schema.version)
         """The current version, for peers that are known to support it."""
-        self.common = Dialect(schema, schema.version - 1) if schema.version > 1 else self.own
+        self.previous = PacketCodec(schema, schema.version - 1) if schema.version > 1 else self.current
         """The previous version (if there is one), for all other peers."""
-        self._versions = sorted({self.common.version, self.own.version})
+        self._versions = sorted({self.previous.version, self.current.version})
 
     def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
         """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
@@ -425,8 +429,8 @@ class Wire:
             if content[0] in self._versions:
                 # Decode both versions with the current dialect. The checksum does not cover the version byte,
                 # so a flipped bit there must not cause fields to be dropped.
-                return self.own.decode_entries(entries)
-            header = self.own.decode_header(entries[0])
+                return self.current.decode_entries(entries)
+            header = self.current.decode_header(entries[0])
         except (ValueError, msgpack.UnpackException) as error:
             raise PeerError(f"malformed packet: {error}") from error
         supported = " and ".join(map(str, self._versions))
@@ -482,14 +486,14 @@ def _split_entries(body: bytes) -> list[bytes]:
 SCHEMA = Schema()
 """The messages of this release."""
 WIRE = Wire(SCHEMA)
-encode_message = WIRE.own.encode_message
-encoded_size = WIRE.own.encoded_size
-encode_packet = WIRE.own.encode_packet
-encode_content = WIRE.own.encode_content
+encode_message = WIRE.current.encode_message
+encoded_size = WIRE.current.encoded_size
+encode_packet = WIRE.current.encode_packet
+encode_content = WIRE.current.encode_content
 decode_packet = WIRE.decode_packet
 decode_content = WIRE.decode_content
-_GENESIS = codec_of(ClusterGenesis, Style(marked(Mark.UNHASHED, ClusterGenesis)))
-_COMPARED = Style(marked(Mark.UNCOMPARED, Pool), terse=True)
+_GENESIS_CODEC = codec_of(ClusterGenesis, Style(marked(Mark.UNHASHED, ClusterGenesis)))
+_COMPARISON_STYLE = Style(marked(Mark.UNCOMPARED, Pool), omits_defaults=True)
 
 
 def encode_history(entry: HistoryEntry) -> bytes:
@@ -557,7 +561,7 @@ def _record_hash(version: int) -> blake2b:
 
 def cluster_id(genesis: ClusterGenesis) -> bytes:
     """Returns the 8-byte ID that identifies a cluster in packets. It is a hash of the genesis."""
-    return blake2b(_pack(_GENESIS.encode(genesis)), digest_size=8, person=b"birth").digest()
+    return blake2b(_pack(_GENESIS_CODEC.encode(genesis)), digest_size=8, person=b"birth").digest()
 
 
 def digest_key(genesis: ClusterGenesis) -> bytes:
@@ -567,7 +571,7 @@ def digest_key(genesis: ClusterGenesis) -> bytes:
     The key depends on the nonce in the genesis, which only members know. So if packets are encrypted, an
     outsider cannot construct two different states with the same fingerprint.
     """
-    return blake2b(_pack(_GENESIS.encode(genesis)), digest_size=16, person=b"digests").digest()
+    return blake2b(_pack(_GENESIS_CODEC.encode(genesis)), digest_size=16, person=b"digests").digest()
 
 
 @cache
@@ -588,22 +592,22 @@ def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
 def value_digest(value: object) -> int:
     """Returns a 64-bit digest of a pool or another protocol value, omitting fields that `==` ignores."""
     cls: type = type(value)
-    content = _pack(codec_of(cls, _COMPARED).encode(value))
+    content = _pack(codec_of(cls, _COMPARISON_STYLE).encode(value))
     return int.from_bytes(blake2b(content, digest_size=8).digest(), "big")
 
 
 @lru_cache(1 << 16)
 def member_digest(peer: Peer, endpoint: Endpoint, refutation: int, key: bytes) -> tuple[int, int]:
     """Returns a 16-bit hash of a member's name, which selects its bucket, and a digest of its entry."""
-    place = blake2b(peer.name.encode(), digest_size=2, key=key).digest()
+    name_hash = blake2b(peer.name.encode(), digest_size=2, key=key).digest()
     content = _pack((peer, endpoint, refutation))
-    return int.from_bytes(place, "big"), int.from_bytes(
+    return int.from_bytes(name_hash, "big"), int.from_bytes(
         blake2b(content, digest_size=8, key=key).digest(), "big"
     )
 
 
 HEADER_BYTES_MAX = len(
-    WIRE.own.encode_content(
+    WIRE.current.encode_content(
         Header(bytes(8), Peer("n" * NAME_BYTES_MAX, U64_MAX), Endpoint("h" * NAME_BYTES_MAX, 65535), 255), ()
     )
 )

@@ -19,22 +19,22 @@ from weaveipam.core.protocol.decisions import ClusterConfig, differences
 from weaveipam.core.protocol.values import Pool, RingRuns
 
 
-class PoolSum(NamedTuple):
+class PoolDigestSum(NamedTuple):
     """A list of pools and the sum of their digests, which can be updated incrementally."""
 
     pools: Sequence[Pool] = ()
     total: int = 0
 
-    def of(self, pools: Sequence[Pool]) -> PoolSum:
+    def of(self, pools: Sequence[Pool]) -> PoolDigestSum:
         """Returns the sum for another list of pools, hashing only the pools that differ."""
         total = self.total
         for _, before, after in differences(self.pools, pools):
             total += 0 if after is None else value_digest(after)
             total -= 0 if before is None else value_digest(before)
-        return PoolSum(pools, total % TOTALS)
+        return PoolDigestSum(pools, total % TOTALS)
 
 
-def config_digest(config: ClusterConfig, known: PoolSum) -> int:
+def config_digest(config: ClusterConfig, pool_sum: PoolDigestSum) -> int:
     """
     Returns a 64-bit digest of a configuration. The digest is never 0.
 
@@ -44,7 +44,7 @@ def config_digest(config: ClusterConfig, known: PoolSum) -> int:
 
     Args:
         config: The configuration to hash.
-        known: The sum for any list of pools. The more of these pools are in `config`, the less has to be
+        pool_sum: The sum for any list of pools. The more of these pools are in `config`, the less has to be
             hashed.
     """
     number = config.number
@@ -53,7 +53,7 @@ def config_digest(config: ClusterConfig, known: PoolSum) -> int:
         RingRuns(statement.ring, tuple([run for run in statement.runs if run.token == (number, 0)]))
         for statement in config.statements
     )
-    rest = ClusterConfig(
+    without_pools = ClusterConfig(
         number,
         config.electors,
         (),
@@ -62,4 +62,4 @@ def config_digest(config: ClusterConfig, known: PoolSum) -> int:
         closed=config.closed,
         statements=tuple(statement for statement in statements if statement.runs),
     )
-    return (known.of(config.pools).total + value_digest(rest)) % TOTALS or 1
+    return (pool_sum.of(config.pools).total + value_digest(without_pools)) % TOTALS or 1

@@ -142,13 +142,13 @@ class RecordPage:
     """The tombstones of the names that were released since the member last received a complete list."""
     listed: int
     """The number of the decision that delivered that complete list, or 0 if there is none."""
-    is_cut: bool
+    is_truncated: bool
     """Whether the page is truncated, so that more records may follow at higher addresses."""
 
     @property
     def continues_after(self) -> tuple[RingId, Range] | None:
         """The ring and address after which the next page starts, or None if this is the last page."""
-        if not self.is_cut:
+        if not self.is_truncated:
             return None
         return max((record.place for record in (*self.names, *self.ended)), default=None)
 
@@ -244,7 +244,7 @@ class ClusterConfig:
         return dict(self.absent or ())
 
     @property
-    def stated(self) -> dict[RingId, Ring]:
+    def statement_rings(self) -> dict[RingId, Ring]:
         """The `statements` as `Ring` objects, by ring ID."""
         return {statement.ring: Ring.of(statement.runs) for statement in self.statements}
 
@@ -260,13 +260,13 @@ class ClusterConfig:
         removal = min((token.generation for token in tokens if not token.epoch), default=math.inf)
         if all(token.generation <= removal for token in tokens):
             return self.kept
-        stated = self.stated
+        rings = self.statement_rings
 
-        def is_taken(ring: RingId, address: Range) -> bool:
-            run = stated.get(ring, EMPTY).at(address.start)
+        def is_reassigned(ring: RingId, address: Range) -> bool:
+            run = rings.get(ring, EMPTY).at(address.start)
             return run is not None and run.token.generation > removal
 
-        return tuple(allocation for allocation in self.kept if not is_taken(*allocation.name_place))
+        return tuple(allocation for allocation in self.kept if not is_reassigned(*allocation.name_place))
 
     @property
     def removed_peers(self) -> frozenset[Peer]:
@@ -320,17 +320,17 @@ class ClusterConfig:
         if command.all_promised or command.absent is None:
             return after
         after = after._without_forgotten_statements()
-        return replace(after, kept=(*self._kept_until(after), *command.kept))
+        return replace(after, kept=(*self._still_kept_in(after), *command.kept))
 
-    def _kept_until(self, later: ClusterConfig) -> list[Allocation]:
+    def _still_kept_in(self, later: ClusterConfig) -> list[Allocation]:
         """Returns the allocations in `still_kept` whose name address has the same token in `later`."""
         if not self.kept:
             return []
-        before, after = self.stated, later.stated
+        before, after = self.statement_rings, later.statement_rings
 
-        def token(stated: dict[RingId, Ring], allocation: Allocation) -> Token | None:
+        def token(rings: dict[RingId, Ring], allocation: Allocation) -> Token | None:
             ring, addresses = allocation.name_place
-            run = stated.get(ring, EMPTY).at(addresses.start)
+            run = rings.get(ring, EMPTY).at(addresses.start)
             return None if run is None else run.token
 
         return [kept for kept in self.still_kept if token(before, kept) == token(after, kept)]
@@ -350,8 +350,11 @@ class ClusterConfig:
             is_last_transfer = run.token.epoch > 0 and run.author in removed
             return run.token.generation > oldest or is_last_transfer
 
-        needed = (RingRuns(each.ring, tuple(filter(is_needed, each.runs))) for each in self.statements)
-        return replace(self, statements=tuple(statement for statement in needed if statement.runs))
+        trimmed = (
+            RingRuns(ring_runs.ring, tuple(filter(is_needed, ring_runs.runs)))
+            for ring_runs in self.statements
+        )
+        return replace(self, statements=tuple(statement for statement in trimmed if statement.runs))
 
     def _statements_after(self, command: Command, pools: Sequence[Pool]) -> tuple[RingRuns, ...]:
         """Returns the newest statements after applying `command`, limited to the addresses in `pools`."""
@@ -377,8 +380,8 @@ def _merge_statements(earlier: Iterable[RingRuns], new: Iterable[RingRuns]) -> d
     """Merges statements by ring, keeping the newest. `earlier` must have at most one entry per ring."""
     merged = {statement.ring: statement.runs for statement in earlier}
     for statement in new:
-        runs, known = Ring.of(statement.runs), merged.get(statement.ring)
-        merged[statement.ring] = tuple(merge(Ring.of(known), runs).ring if known else runs)
+        runs, earlier_runs = Ring.of(statement.runs), merged.get(statement.ring)
+        merged[statement.ring] = tuple(merge(Ring.of(earlier_runs), runs).ring if earlier_runs else runs)
     return merged
 
 
@@ -422,8 +425,10 @@ def differences(before: Sequence[Pool], after: Sequence[Pool]) -> list[PoolDiffe
     tail = next(compress(count(), map(is_not, reversed(before), reversed(after))), shorter_length)
     tail = min(tail, shorter_length - head)
     old, new = ({pool.name: pool for pool in pools[head : len(pools) - tail]} for pools in (before, after))
-    found = (PoolDifference(name, old.get(name), new.get(name)) for name in sorted(old.keys() | new.keys()))
-    return [difference for difference in found if not _is_same(difference.before, difference.after)]
+    candidates = (
+        PoolDifference(name, old.get(name), new.get(name)) for name in sorted(old.keys() | new.keys())
+    )
+    return [difference for difference in candidates if not _is_same(difference.before, difference.after)]
 
 
 def _is_same(pool: Pool | None, other: Pool | None) -> bool:

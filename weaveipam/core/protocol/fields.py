@@ -41,10 +41,12 @@ U64_MAX = (1 << 64) - 1
 
 _DEFAULT_LIMITS = {int: Between(0, U64_MAX), str: Between(0, TEXT_BYTES_MAX)}
 
-_SHARED = frozenset((Peer, Token, Run, values.Endpoint, values.RingId, values.Attributes, membership.Rumour))
+_INTERNED = frozenset(
+    (Peer, Token, Run, values.Endpoint, values.RingId, values.Attributes, membership.Rumour)
+)
 """The classes whose values are decoded very often. Equal values share one object, to save memory and time."""
 
-_FLAT = frozenset((Peer, Token, values.Endpoint, values.RingId, values.Attributes))
+_DECODE_CACHED = frozenset((Peer, Token, values.Endpoint, values.RingId, values.Attributes))
 """
 The classes whose decoding is cached, with the raw array as the cache key.
 
@@ -52,7 +54,7 @@ The cache distinguishes True from 1 in the top-level array, but not in nested ar
 classes must therefore contain only strings.
 """
 
-_SHARED_MAX = 1 << 15
+_CACHED_MAX = 1 << 15
 """The number of cached values per class."""
 
 
@@ -71,7 +73,7 @@ class Codec(NamedTuple):
 
     encode: Callable[[Any], Any]
     decode: Callable[[Any], Any]
-    plain: str = "False"
+    fast_path: str = "False"
     """
     A Python expression for the fast path, with `{0}` as a placeholder for the value.
 
@@ -97,7 +99,9 @@ def _codec(hint: Any, where: str, style: Style) -> Codec:
     if get_origin(hint) is tuple:
         if arguments[-1] is Ellipsis:
             return (
-                _bulky(arguments[0]).codec if Mark.BULKY in marks else _sequence(arguments[0], where, style)
+                _bulky_codec(arguments[0]).codec
+                if Mark.BULKY in marks
+                else _sequence(arguments[0], where, style)
             )
         return _array(
             tuple, [_codec(argument, where, style) for argument in arguments], len(arguments), where
@@ -112,7 +116,7 @@ def _sequence(hint: Any, where: str, style: Style) -> Codec:
     return _runs(where) if hint is Run else _tuple(_codec(hint, where, style), where)
 
 
-class _Bulky:
+class _BulkyCodec:
     """
     The codec for tuples with `Mark.BULKY`, which caches the last tuple that it converted.
 
@@ -120,21 +124,21 @@ class _Bulky:
     """
 
     def __init__(self, cls: type) -> None:
-        self._plain = _tuple(codec_of(cls, Style(terse=True)), f"a list of {cls.__name__}")
+        self._uncached = _tuple(codec_of(cls, Style(omits_defaults=True)), f"a list of {cls.__name__}")
         self._last: tuple[Any, Any] = (), ()
         """The last tuple and its encoding. Methods read it once, because the store encodes in a thread."""
-        self.codec = self._plain._replace(encode=self._encode, decode=self._decode)
+        self.codec = self._uncached._replace(encode=self._encode, decode=self._decode)
 
     def _encode(self, value: Any) -> Any:
         cached = self._last
         if cached[0] is not value:
-            cached = self._last = value, self._plain.encode(value)
+            cached = self._last = value, self._uncached.encode(value)
         return cached[1]
 
     def _decode(self, raw: Any) -> Any:
         cached = self._last
         if cached[1] != raw:  # a proposer retransmits its proposal until all members have accepted
-            cached = self._last = self._plain.decode(raw), raw
+            cached = self._last = self._uncached.decode(raw), raw
         return cached[0]
 
     def prepare(self, value: tuple[Any, ...], size: int) -> Iterator[None]:
@@ -142,14 +146,14 @@ class _Bulky:
         raw: list[Any] = []
         for start in range(0, len(value), size):
             yield
-            raw += self._plain.encode(value[start : start + size])
+            raw += self._uncached.encode(value[start : start + size])
         self._last = value, tuple(raw)
 
 
-_bulky = cache(_Bulky)
+_bulky_codec = cache(_BulkyCodec)
 
 
-def encode_ahead(value: tuple[Any, ...], size: int) -> Iterator[None]:
+def encode_in_advance(value: tuple[Any, ...], size: int) -> Iterator[None]:
     """
     Encodes the value of a `Mark.BULKY` field in advance, so that later uses find it in the cache.
 
@@ -157,7 +161,7 @@ def encode_ahead(value: tuple[Any, ...], size: int) -> Iterator[None]:
     """
     if size < len(value) <= ENTRIES_MAX:
         kind: type = type(value[0])
-        yield from _bulky(kind).prepare(value, size)
+        yield from _bulky_codec(kind).prepare(value, size)
 
 
 def _integer(minimum: int, maximum: int, where: str) -> Codec:
@@ -263,17 +267,17 @@ def _runs(where: str) -> Codec:
             raise ValueError(f"{where}: {error}") from error
         if not _ONLY_INTEGERS.issuperset(map(type, integers)):
             raise ValueError(f"{where} has runs of something else than integers")
-        wide = max(integers, default=0) > U64_MAX
+        has_big_integers = max(integers, default=0) > U64_MAX
         return [
             peers.encode(peer_list),
-            [integer.encode(number) for number in integers] if wide else integers,
+            [integer.encode(number) for number in integers] if has_big_integers else integers,
         ]
 
     def decode(raw: Any) -> tuple[Run, ...]:
         if type(raw) is not tuple or len(raw) != 2 or type(raw[1]) is not tuple:  # noqa: PLR2004  # as encoded
             raise ValueError(f"{where} is not peers and integers")
-        wide = not _ONLY_INTEGERS.issuperset(map(type, raw[1]))
-        integers = [integer.decode(number) for number in raw[1]] if wide else raw[1]
+        has_big_integers = not _ONLY_INTEGERS.issuperset(map(type, raw[1]))
+        integers = [integer.decode(number) for number in raw[1]] if has_big_integers else raw[1]
         return runs.unflatten(peers.decode(raw[0]), integers)
 
     return Codec(encode, decode)
@@ -281,11 +285,11 @@ def _runs(where: str) -> Codec:
 
 def _optional(inner: Codec) -> Codec:
     """Returns a codec that accepts None in addition to the values of the given codec."""
-    encode, decode, plain = inner
+    encode, decode, fast_path = inner
     return Codec(
         lambda value: None if value is None else encode(value),
         lambda raw: None if raw is None else decode(raw),
-        f"{{0}} is None or {plain}",
+        f"{{0}} is None or {fast_path}",
     )
 
 
@@ -311,12 +315,12 @@ class UnencodableError(ValueError):
 class Style(NamedTuple):
     """The options that select which fields a codec writes."""
 
-    lacking: frozenset[str] = frozenset()
+    omitted: frozenset[str] = frozenset()
     """The fields to omit, as `Class.field`. They must come last in their class, and have defaults."""
-    terse: bool = False
+    omits_defaults: bool = False
     """Whether to also omit trailing fields that have their default values."""
     needed: frozenset[str] = frozenset()
-    """The fields in `lacking` that must have their defaults. Any other value raises `UnencodableError`."""
+    """The fields in `omitted` that must have their defaults. Any other value raises `UnencodableError`."""
 
 
 FULL = Style()
@@ -334,11 +338,11 @@ def _marks(hint: Any) -> frozenset[tuple[str, object]]:
     if not isinstance(hint, type) or not (is_dataclass(hint) or issubclass(hint, tuple)):
         return frozenset().union(*map(_marks, get_args(hint)))
     hints = _hints(hint)
-    own = [(name, mark) for name in hints for mark in _marks_in(hints[name])]
+    own_marks = [(name, mark) for name in hints for mark in _marks_in(hints[name])]
     if is_dataclass(hint):
-        own += [(field.name, Mark.UNCOMPARED) for field in fields(hint) if not field.compare]
-    named = frozenset((f"{hint.__name__}.{name}", mark) for name, mark in own)
-    return named.union(*map(_marks, hints.values()))
+        own_marks += [(field.name, Mark.UNCOMPARED) for field in fields(hint) if not field.compare]
+    named_marks = frozenset((f"{hint.__name__}.{name}", mark) for name, mark in own_marks)
+    return named_marks.union(*map(_marks, hints.values()))
 
 
 def _marks_in(hint: Any) -> list[object]:
@@ -350,7 +354,7 @@ def _marks_in(hint: Any) -> list[object]:
 
 def marked(mark: Mark, *classes: type) -> frozenset[str]:
     """Returns the fields that have `mark` in these classes, at any depth, as `Class.field`."""
-    return frozenset(name for cls in classes for name, found in _marks(cls) if found is mark)
+    return frozenset(name for cls in classes for name, field_mark in _marks(cls) if field_mark is mark)
 
 
 def versions_of(*classes: type) -> dict[str, int]:
@@ -359,8 +363,10 @@ def versions_of(*classes: type) -> dict[str, int]:
 
     The keys are `Class` and `Class.field`. Fields are found at any depth.
     """
-    found = {name: mark.version for cls in classes for name, mark in _marks(cls) if isinstance(mark, Since)}
-    return found | {cls.__name__: cls.SINCE for cls in classes if hasattr(cls, "SINCE")}
+    field_versions = {
+        name: mark.version for cls in classes for name, mark in _marks(cls) if isinstance(mark, Since)
+    }
+    return field_versions | {cls.__name__: cls.SINCE for cls in classes if hasattr(cls, "SINCE")}
 
 
 @cache
@@ -374,19 +380,24 @@ def codec_of(cls: type, style: Style = FULL) -> Codec:
         names = list(hints)
         defaults = getattr(cls, "_field_defaults", {})
     required = len(names) - len(defaults)
-    kept = [name for name in names if f"{cls.__name__}.{name}" not in style.lacking]
-    assert required <= len(kept) and kept == names[: len(kept)], f"{cls.__name__}: new fields must be last"  # noqa: PT018  # one claim
-    parts = [_codec(hints[name], f"{cls.__name__}.{name}", style) for name in kept]
-    codec = _array(cls, parts, required, cls.__name__, kept)
-    if style.terse and required < len(kept):
+    encoded_names = [name for name in names if f"{cls.__name__}.{name}" not in style.omitted]
+    omits_only_optional_tail = required <= len(encoded_names) and encoded_names == names[: len(encoded_names)]
+    assert omits_only_optional_tail, f"{cls.__name__}: new fields must be last"
+    parts = [_codec(hints[name], f"{cls.__name__}.{name}", style) for name in encoded_names]
+    codec = _array(cls, parts, required, cls.__name__, encoded_names)
+    if style.omits_defaults and required < len(encoded_names):
         default_values = tuple(
-            part.encode(defaults[name]) for name, part in zip(kept, parts, strict=True) if name in defaults
+            part.encode(defaults[name])
+            for name, part in zip(encoded_names, parts, strict=True)
+            if name in defaults
         )
-        codec = _terse(codec, required, default_values)
-    omitted_needed = [name for name in names[len(kept) :] if f"{cls.__name__}.{name}" in style.needed]
+        codec = _omitting_defaults(codec, required, default_values)
+    omitted_needed = [
+        name for name in names[len(encoded_names) :] if f"{cls.__name__}.{name}" in style.needed
+    ]
     if omitted_needed:
         codec = _requiring_defaults(cls, codec, {name: defaults[name] for name in omitted_needed})
-    return _cached(cls, codec) if cls in _SHARED else codec
+    return _cached(cls, codec) if cls in _INTERNED else codec
 
 
 def _array(cls: type, parts: Sequence[Codec], required: int, where: str, names: Sequence[str] = ()) -> Codec:
@@ -396,9 +407,11 @@ def _array(cls: type, parts: Sequence[Codec], required: int, where: str, names: 
     The decoder ignores extra entries. The first `required` entries must be present, and missing entries after
     those get the defaults of the class.
     """
-    plain = [part.plain for part in parts]
-    encoders = cache(lambda: _compile_converter([part.encode for part in parts], plain))
-    decoders = cache(lambda count: _compile_converter([part.decode for part in parts[:count]], plain[:count]))
+    fast_path = [part.fast_path for part in parts]
+    encoders = cache(lambda: _compile_converter([part.encode for part in parts], fast_path))
+    decoders = cache(
+        lambda count: _compile_converter([part.decode for part in parts[:count]], fast_path[:count])
+    )
     is_consistent = getattr(cls, "is_consistent", None)
     build = _builder(cls)
     entries_of: Callable[[Any], tuple[Any, ...]]
@@ -432,7 +445,7 @@ def _array(cls: type, parts: Sequence[Codec], required: int, where: str, names: 
     return Codec(encode, decode)
 
 
-def _terse(codec: Codec, required: int, default_values: tuple[Any, ...]) -> Codec:
+def _omitting_defaults(codec: Codec, required: int, default_values: tuple[Any, ...]) -> Codec:
     """Wraps a codec so that it omits optional trailing entries that equal their encoded defaults."""
 
     def encode(value: Any) -> tuple[Any, ...]:
@@ -458,19 +471,19 @@ def _requiring_defaults(cls: type, codec: Codec, default_values: Mapping[str, An
 
 
 def _compile_converter(
-    functions: Iterable[Callable[[Any], Any]], plain: Sequence[str]
+    functions: Iterable[Callable[[Any], Any]], fast_path: Sequence[str]
 ) -> Callable[..., tuple[Any, ...]]:
     """
     Returns a function that converts each of its arguments, and returns the results as a tuple.
 
-    Extra arguments are ignored, and an argument is passed through unchanged if its `plain` expression is
+    Extra arguments are ignored, and an argument is passed through unchanged if its `fast_path` expression is
     true.
 
     The function is generated and compiled, as `dataclasses` does it, because packets and records spend most
     of their encoding and decoding time here, and a loop takes 50% longer.
     """
-    names = [f"x{index}" for index in range(len(plain))]
-    tests = zip(names, plain, strict=True)
+    names = [f"x{index}" for index in range(len(fast_path))]
+    tests = zip(names, fast_path, strict=True)
     expressions = [f"{name} if {test.format(name)} else of_{name}({name})," for name, test in tests]
     namespace = {f"of_{name}": function for name, function in zip(names, functions, strict=True)}
     source = f"lambda {', '.join([*names, '*_'])}: ({' '.join(expressions)})"
@@ -482,15 +495,15 @@ def _builder(cls: type) -> Callable[..., Any]:
     """Returns a function that creates an instance of a class from validated entries."""
     if cls is tuple:
         return lambda *entries: entries
-    return lru_cache(_SHARED_MAX)(cls) if cls in _SHARED else cls
+    return lru_cache(_CACHED_MAX)(cls) if cls in _INTERNED else cls
 
 
 def _cached(cls: type, codec: Codec) -> Codec:
-    """Wraps a codec in a cache for encoding and, if the class is in `_FLAT`, another for decoding."""
-    encode = lru_cache(_SHARED_MAX, typed=True)(codec.encode)
-    if cls not in _FLAT:
+    """Wraps a codec in a cache for encoding and, for the classes in `_DECODE_CACHED`, one for decoding."""
+    encode = lru_cache(_CACHED_MAX, typed=True)(codec.encode)
+    if cls not in _DECODE_CACHED:
         return Codec(encode, codec.decode)
-    cached_decode = lru_cache(_SHARED_MAX, typed=True)(lambda *entries: codec.decode(entries))
+    cached_decode = lru_cache(_CACHED_MAX, typed=True)(lambda *entries: codec.decode(entries))
 
     def decode(raw: Any) -> Any:
         if type(raw) is not tuple:

@@ -42,18 +42,18 @@ def node_key(node: str, purpose: str) -> str:
     return f"{NODE}{node}/{purpose}"
 
 
-def is_of_node(key: str, node: str) -> bool:
+def is_node_key(key: str, node: str) -> bool:
     """Returns whether `key` is a `node_key` of this node. Such keys are released when the node leaves."""
     return key.startswith(node_key(node, ""))
 
 
-KEPT = "name/"
+IDLE_NAME_PREFIX = "name/"
 """The prefix of the keys that hold the addresses of idle sticky names."""
 
 
-def kept_key(name: str) -> str:
+def idle_name_key(name: str) -> str:
     """Returns the key that holds a sticky name's addresses while the name is idle."""
-    return KEPT + name
+    return IDLE_NAME_PREFIX + name
 
 
 SHARED = "shared-name/"
@@ -78,10 +78,10 @@ def is_shared(key: str, other: str) -> bool:
     """
     Returns whether two keys may hold the same addresses, because both represent one shared name.
 
-    One of the keys must be the name's `shared_key`. The other can be the same key, or the name's `kept_key`.
+    One of the keys must be the name's `shared_key`. The other can be the same key, or its `idle_name_key`.
     """
     name = next((text.removeprefix(SHARED) for text in (key, other) if text.startswith(SHARED)), None)
-    return name is not None and {key, other} <= {shared_key(name), kept_key(name)}
+    return name is not None and {key, other} <= {shared_key(name), idle_name_key(name)}
 
 
 CLAIM = "ipamclaim:"
@@ -103,15 +103,15 @@ def claim_of_name(name: str) -> tuple[str, str] | None:
     >>> claim_of_name(claim_name("default", "vm1.net1"))
     ('default', 'vm1.net1')
     """
-    found = _CLAIM.fullmatch(name)
-    return (found[1], found[2]) if found else None
+    match = _CLAIM.fullmatch(name)
+    return (match[1], match[2]) if match else None
 
 
 OWN_PREFIXES = (
     GATEWAY,
     SHARED,
     CLAIM,
-    KEPT + CLAIM,
+    IDLE_NAME_PREFIX + CLAIM,
     NODE,
     CNI,
     "docker/",

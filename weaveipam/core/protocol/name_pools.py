@@ -37,7 +37,7 @@ def automatic_pool(network: str) -> Pool:
 
 def is_automatic(pool: Pool) -> bool:
     """Returns whether a pool is the automatic name pool of its network."""
-    return is_for_names(pool) and pool.name == automatic_name(pool.network)
+    return is_name_pool(pool) and pool.name == automatic_name(pool.network)
 
 
 def is_automatic_name(name: str) -> bool:
@@ -45,12 +45,12 @@ def is_automatic_name(name: str) -> bool:
     return re.fullmatch(f"{_AUTOMATIC}(-[0-9a-f]{{16}})?", name) is not None
 
 
-def is_for_names(pool: Pool) -> bool:
+def is_name_pool(pool: Pool) -> bool:
     """Returns whether a pool contains only name addresses."""
     return all(NAMES.covers(part.range) for part in pool.ranges)
 
 
-def are_names(texts: Iterable[str]) -> bool:
+def are_name_addresses(texts: Iterable[str]) -> bool:
     """Returns whether these ranges, in the API's notation, contain only name addresses."""
     return all(text.startswith("100:") and NAMES.covers(parse_range(text)[1]) for text in texts)
 
@@ -61,13 +61,13 @@ def size_without_names(addresses: Range) -> int:
     return addresses.size - (0 if names is None else names.size)
 
 
-def range_in_words(family: Family, addresses: Range) -> str:
+def describe_address_range(family: Family, addresses: Range) -> str:
     """Formats a range for a message to users. Name addresses are described instead of shown."""
     if not NAMES.covers(addresses):
         return format_range(family, addresses)
     return "a name" if addresses.size == 1 else "a share of the names"
 
 
-def ranges_in_words(ranges: Iterable[tuple[RingId, Range]]) -> str:
-    """Formats several ranges with `range_in_words`, and joins them with commas."""
-    return ", ".join(range_in_words(ring.family, addresses) for ring, addresses in ranges)
+def describe_address_ranges(ranges: Iterable[tuple[RingId, Range]]) -> str:
+    """Formats several ranges with `describe_address_range`, and joins them with commas."""
+    return ", ".join(describe_address_range(ring.family, addresses) for ring, addresses in ranges)

@@ -64,7 +64,7 @@ _KIND_PHRASES: Mapping[PrefixKind, str] = {
     PrefixKind.LOOPBACK: "a loopback prefix",
 }
 
-_TRIED_MAX = 8
+_SEARCHED_PARENTS_MAX = 8
 """How many of the nearest prefixes are searched for free space. This keeps rejections fast with thousands."""
 
 
@@ -134,12 +134,12 @@ def clashes(prefixes: Collection[Prefix]) -> list[str]:
 
 def _placement_problem(prefix: Prefix, parent: Prefix | None) -> str:
     """Returns why `parent` is not a valid parent for `prefix`, or an empty string if it is."""
-    needed = f"{_KIND_PHRASES[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
+    rule = f"{_KIND_PHRASES[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
     if parent is None:
-        return "" if prefix.kind is PrefixKind.AGGREGATE else f"{needed}, but this one is in no prefix"
+        return "" if prefix.kind is PrefixKind.AGGREGATE else f"{rule}, but this one is in no prefix"
     if parent.range == prefix.range:
         return f"{_with_kind(parent)} has the same addresses"
-    return "" if parent.kind in PARENTS[prefix.kind] else f"{needed}, but this one is in {_with_kind(parent)}"
+    return "" if parent.kind in PARENTS[prefix.kind] else f"{rule}, but this one is in {_with_kind(parent)}"
 
 
 def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
@@ -157,23 +157,27 @@ def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
     parent = min(enclosing, key=lambda prefix: prefix.range.size, default=None)
     if parent is not None and parent.kind in allowed:
         return ""
-    near = _nearest([prefix for prefix in prefixes if prefix.kind in allowed], address)
+    candidates_by_distance = _nearest([prefix for prefix in prefixes if prefix.kind in allowed], address)
     location = "no prefix" if parent is None else _with_kind(parent)
-    advice = f"use {near[0]}" if near else f"add one for IPv{address.family} first"
+    advice = (
+        f"use {candidates_by_distance[0]}"
+        if candidates_by_distance
+        else f"add one for IPv{address.family} first"
+    )
     return (
         f"an address of kind {address.kind} must be directly in {_any_of(allowed)}, but {address.cidr} is in"
         f" {location}; {advice}"
     )
 
 
-def removal_problem(prefixes: Collection[Prefix], gone: Prefix) -> str:
+def removal_problem(prefixes: Collection[Prefix], removed: Prefix) -> str:
     """Returns a sentence about the children that prevent a prefix's removal, or "" if it has none."""
     outermost: list[Prefix] = []
     for prefix in sorted(prefixes, key=lambda prefix: (prefix.range.start, -prefix.range.size)):
-        if prefix.inside(gone) and not (outermost and outermost[-1].range.covers(prefix.range)):
+        if prefix.inside(removed) and not (outermost and outermost[-1].range.covers(prefix.range)):
             outermost.append(prefix)
     inside = listed([_with_kind(prefix) for prefix in outermost])
-    return f"{gone} contains {inside}; remove these first" if outermost else ""
+    return f"{removed} contains {inside}; remove these first" if outermost else ""
 
 
 def _placement_advice(prefixes: Collection[Prefix], new: Prefix) -> str:
@@ -183,7 +187,7 @@ def _placement_advice(prefixes: Collection[Prefix], new: Prefix) -> str:
         for prefix in prefixes
         if prefix.kind in PARENTS[new.kind] and prefix.range.size > new.range.size
     ]
-    for parent in _nearest(parents, new)[:_TRIED_MAX]:
+    for parent in _nearest(parents, new)[:_SEARCHED_PARENTS_MAX]:
         occupied = [prefix.range for prefix in prefixes if prefix.inside(parent)]
         free = _nearest_free_block(parent.range, occupied, new.range)
         if free is not None:
@@ -192,16 +196,19 @@ def _placement_advice(prefixes: Collection[Prefix], new: Prefix) -> str:
     return f"add {_any_of(PARENTS[new.kind])} with room for a /{length} first"
 
 
-def _nearest_free_block(space: Range, occupied: Sequence[Range], like: Range) -> Range | None:
-    """Returns the free aligned block in `space` that is nearest to `like` and has its size, or None."""
+def _nearest_free_block(space: Range, occupied: Sequence[Range], requested: Range) -> Range | None:
+    """Returns the free aligned block in `space` that is nearest to `requested` and has its size, or None."""
     starts: list[int] = []
     for gap in subtract((space,), occupied):
         # The lowest and the highest aligned start at which a block of that size fits into the gap.
-        first, last = -(-gap.start // like.size) * like.size, (gap.stop // like.size - 1) * like.size
+        first, last = (
+            -(-gap.start // requested.size) * requested.size,
+            (gap.stop // requested.size - 1) * requested.size,
+        )
         if first <= last:
-            starts.append(min(max(like.start, first), last))
-    start = min(starts, key=lambda start: abs(start - like.start), default=None)
-    return None if start is None else Range(start, start + like.size)
+            starts.append(min(max(requested.start, first), last))
+    start = min(starts, key=lambda start: abs(start - requested.start), default=None)
+    return None if start is None else Range(start, start + requested.size)
 
 
 def _nearest(candidates: Sequence[Prefix], new: Prefix) -> list[Prefix]:

@@ -54,7 +54,11 @@ class Link(NamedTuple):
     @property
     def networks(self) -> tuple[Network, ...]:
         """The subnets in which the interface has neighbours. This excludes /32 and /128 addresses."""
-        return tuple(own.network for own in self.addresses if own.network.prefixlen < own.max_prefixlen)
+        return tuple(
+            interface_address.network
+            for interface_address in self.addresses
+            if interface_address.network.prefixlen < interface_address.max_prefixlen
+        )
 
 
 class ProbeResults(NamedTuple):
@@ -126,7 +130,7 @@ def _flatten(profile: NodeProfile) -> dict[str, Any]:
 _DEFAULTS = _flatten(NodeProfile())
 
 
-def document_of(profile: NodeProfile) -> dict[str, Any]:
+def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
     """Converts a profile to a JSON document, omitting the keys that have their default values."""
     values = _flatten(profile)
     document = values | {
@@ -142,14 +146,14 @@ def document_of(profile: NodeProfile) -> dict[str, Any]:
 
 def profile_from_document(document: Any) -> NodeProfile:
     """
-    Converts a JSON document from `document_of` back to a profile.
+    Converts a JSON document from `profile_to_document` back to a profile.
 
     Raises:
         ValueError: The document is malformed.
     """
     try:
         values = _DEFAULTS | document
-        switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded", "is_ready", "is_holding")
+        flags = ("ignores_label", "needs_endpoints", "is_running", "is_excluded", "is_ready", "is_holding")
         return NodeProfile(
             links=tuple(_parse_link(*entry[: len(Link._fields)]) for entry in values["links"]),
             gateways=tuple(map(_parse_address, values["gateways"])),
@@ -172,7 +176,7 @@ def profile_from_document(document: Any) -> NodeProfile:
                 is_deaf=_require_type(bool, values["is_deaf"]),
                 **{key: tuple(map(_parse_address, values[key])) for key in ("silent", "quiet", "deaf")},
             ),
-            **{key: _require_type(bool, values[key]) for key in switches},
+            **{key: _require_type(bool, values[key]) for key in flags},
         )
     except (TypeError, LookupError, AttributeError) as error:
         raise ValueError(f"{type(error).__name__}: {error}") from None
@@ -181,7 +185,7 @@ def profile_from_document(document: Any) -> NodeProfile:
 @lru_cache(maxsize=16)
 def decode_profile(profile: bytes) -> NodeProfile | None:
     """
-    Decodes a profile that `content_of` has encoded. Returns None if the profile is empty.
+    Decodes a profile that `encode_profile` has encoded. Returns None if the profile is empty.
 
     A corrupt profile is decoded as a node that is not running, so that the node is never chosen to announce.
     """
@@ -192,10 +196,14 @@ def decode_profile(profile: bytes) -> NodeProfile | None:
 
 
 def _parse_link(name: Any, addresses: Any, hardware: Any, state: Any, is_default: Any) -> Link:
-    own = tuple(ip_interface(_require_type(str, text)) for text in addresses)
-    known: LinkState = state if state in get_args(LinkState) else "unused"
+    interface_address = tuple(ip_interface(_require_type(str, text)) for text in addresses)
+    known_state: LinkState = state if state in get_args(LinkState) else "unused"
     return Link(
-        _require_type(str, name), own, _require_type(str, hardware), known, _require_type(bool, is_default)
+        _require_type(str, name),
+        interface_address,
+        _require_type(str, hardware),
+        known_state,
+        _require_type(bool, is_default),
     )
 
 
@@ -213,7 +221,7 @@ def _require_type(kind: type[T], value: Any) -> T:
     return value
 
 
-def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
+def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     """
     Encodes a profile for gossip, in at most `bytes_max` bytes.
 
@@ -242,9 +250,12 @@ def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
 def _shorten_link(link: Link) -> Link:
     """Returns the link with only the first address of each subnet, and its first /32 or /128."""
     # Iterate backwards, so that the first address of each subnet overwrites the later ones.
-    kept = {own.network if own.network.num_addresses > 1 else None: own for own in reversed(link.addresses)}
-    return link._replace(addresses=tuple(kept.values()))
+    first_by_subnet = {
+        interface_address.network if interface_address.network.num_addresses > 1 else None: interface_address
+        for interface_address in reversed(link.addresses)
+    }
+    return link._replace(addresses=tuple(first_by_subnet.values()))
 
 
 def _encode(profile: NodeProfile) -> bytes:
-    return json.dumps(document_of(profile), separators=(",", ":")).encode()
+    return json.dumps(profile_to_document(profile), separators=(",", ":")).encode()

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from weaveipam.core.protocol.requests.network import Inspection
-from weaveipam.core.protocol.requests.remote import ClaimsWanted
+from weaveipam.core.protocol.requests.remote import ClaimsRequested
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class DecisionsApplied:
 
     absent_members: tuple[str, ...] = ()
     """The members that have been marked as unreachable. They remain members."""
-    closed_members: tuple[str, ...] = ()
+    pending_removals: tuple[str, ...] = ()
     """The members whose removal has been decided, but whose addresses are not reclaimed yet."""
     removed_members: tuple[str, ...] = ()
     created_pools: tuple[str, ...] = ()
@@ -35,14 +35,14 @@ class DecisionsApplied:
 
 
 @dataclass(frozen=True, slots=True)
-class InspectionWanted:
+class InspectionRequested:
     """A client has requested a network check of this host. The daemon responds with `ReportNetwork`."""
 
     inspection: Inspection
 
 
 @dataclass(frozen=True, slots=True)
-class OtherKeyMet:
+class KeyMismatch:
     """A packet has shown that its sender uses different encryption keys than this node."""
 
 
@@ -59,4 +59,6 @@ class Loss:
     """What is affected, worded as a list item for the finding, such as `db (had 10.32.0.7)`."""
 
 
-Notification: TypeAlias = Ready | DecisionsApplied | InspectionWanted | OtherKeyMet | Loss | ClaimsWanted
+Notification: TypeAlias = (
+    Ready | DecisionsApplied | InspectionRequested | KeyMismatch | Loss | ClaimsRequested
+)

@@ -17,17 +17,17 @@ from ring.ring import Peer, Run, Token
 INTEGERS = 6
 """The number of integers per run: gap, length, generation, epoch, owner and author."""
 
-ADDRESSES = 1 << 128
+ADDRESS_LIMIT = 1 << 128
 """The upper limit for the end of a run, in either address family."""
 
-VERSIONS = 1 << 64
+TOKEN_LIMIT = 1 << 64
 """The exclusive upper limit for generations and epochs."""
 
-_SHARED_MAX = 1 << 15
+_CACHED_MAX = 1 << 15
 """The size of the run and token caches. Equal values share one object, which saves memory and time."""
 
-_run = lru_cache(_SHARED_MAX)(Run)
-_token = lru_cache(_SHARED_MAX)(Token)
+_run = lru_cache(_CACHED_MAX)(Run)
+_token = lru_cache(_CACHED_MAX)(Token)
 
 
 def flatten(runs: Sequence[Run]) -> tuple[tuple[Peer, ...], list[int]]:
@@ -63,11 +63,11 @@ def check(peers_count: int, integers: Sequence[int]) -> None:
         raise ValueError("integers that are no runs")
     if max(max(integers[4::INTEGERS], default=-1), max(integers[5::INTEGERS], default=-1)) >= peers_count:
         raise ValueError("a run of a peer that is not named")
-    if max(max(integers[2::INTEGERS], default=0), max(integers[3::INTEGERS], default=0)) >= VERSIONS:
+    if max(max(integers[2::INTEGERS], default=0), max(integers[3::INTEGERS], default=0)) >= TOKEN_LIMIT:
         raise ValueError("a token beyond all limits")
     if not min(integers[1::INTEGERS], default=1):
         raise ValueError("an empty run")
-    if sum(integers[::INTEGERS]) + sum(integers[1::INTEGERS]) > ADDRESSES:
+    if sum(integers[::INTEGERS]) + sum(integers[1::INTEGERS]) > ADDRESS_LIMIT:
         raise ValueError("a run beyond all addresses")
 
 
@@ -82,8 +82,8 @@ def unflatten(peers: Sequence[Peer], integers: Sequence[int]) -> tuple[Run, ...]
     runs: list[Run] = []
     stop = 0
     # Zipping one iterator with itself yields consecutive groups of `INTEGERS` values.
-    for skip, length, generation, epoch, owner, author in zip(*[iter(integers)] * INTEGERS, strict=True):
-        start = stop + skip
+    for gap, length, generation, epoch, owner, author in zip(*[iter(integers)] * INTEGERS, strict=True):
+        start = stop + gap
         stop = start + length
         runs.append(_run(start, stop, _token(generation, epoch), peers[owner], peers[author]))
     return tuple(runs)

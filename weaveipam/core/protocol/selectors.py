@@ -174,17 +174,17 @@ class _Parser:
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self.tokens = [(found.start(1), found[1]) for found in _TOKEN.finditer(text)]
+        self.tokens = [(match.start(1), match[1]) for match in _TOKEN.finditer(text)]
         self.index = 0
 
     def requirements(self) -> list[Requirement]:
-        found: list[Requirement] = []
+        requirements: list[Requirement] = []
         if not self.peek():
-            return found
+            return requirements
         while True:
-            found.append(self.requirement())
+            requirements.append(self.requirement())
             if not self.peek():
-                return found
+                return requirements
             self.expect(",", "',' before the next requirement, or the end")
 
     def requirement(self) -> Requirement:
@@ -223,12 +223,12 @@ class _Parser:
     def value_set(self) -> list[str]:
         """Parses a set of values in parentheses. A missing entry is the empty value."""
         self.expect("(", "'(' and values")
-        found: list[str] = []
+        values: list[str] = []
         while True:
-            found.append("" if self.peek() in (",", ")") else self.word("a value or ')'"))
+            values.append("" if self.peek() in (",", ")") else self.word("a value or ')'"))
             if self.peek() == ")":
                 self.take()
-                return found
+                return values
             self.expect(",", "',' or ')'")
 
     def word(self, expected: str, problem_of: Callable[[str], str | None] = value_problem) -> str:

@@ -24,7 +24,7 @@ from typing import Annotated, NamedTuple, TypeVar
 from ring.address import Family, Range, meeting
 from ring.limits import NAME_BYTES_MAX, Address, Between, PrefixLength, Size
 from ring.ring import Peer, Run
-from weaveipam.core.protocol.keys import CLUSTER, kept_key, shared_key
+from weaveipam.core.protocol.keys import CLUSTER, idle_name_key, shared_key
 from weaveipam.core.protocol.marks import Mark
 
 DEFAULT_NETWORK = "default"
@@ -71,10 +71,10 @@ _T = TypeVar("_T")
 
 def by_ring(pairs: Iterable[tuple[RingId, _T]]) -> dict[RingId, list[_T]]:
     """Groups values by their ring, preserving the order of both rings and values."""
-    found: dict[RingId, list[_T]] = {}
+    groups: dict[RingId, list[_T]] = {}
     for ring, value in pairs:
-        found.setdefault(ring, []).append(value)
-    return found
+        groups.setdefault(ring, []).append(value)
+    return groups
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ class Attributes:
 NO_ATTRIBUTES = Attributes()
 
 
-class Written(NamedTuple):
+class RangeSettings(NamedTuple):
     """
     The settings that keep addresses of a range from being allocated, as the operator wrote them.
 
@@ -152,7 +152,7 @@ class PoolRange:
     attributes: Attributes = NO_ATTRIBUTES
     beyond_limit: tuple[Range, ...] = ()
     """The addresses in `excluded` that are there only because of the pool's `limit`."""
-    written: Annotated[Written | None, Mark.UNHASHED] = field(default=None, compare=False)
+    written: Annotated[RangeSettings | None, Mark.UNHASHED] = field(default=None, compare=False)
     """
     The settings from which `excluded` and `reserved` were derived, or None if those fields imply them.
 
@@ -199,7 +199,7 @@ Space-separated regular expressions for the interfaces on which a pool's address
 
 Each expression must match a whole interface name. The value is stored with `text_labels`.
 """
-FAST_LABEL = "weaveipam.io/fast-failover"
+FAST_FAILOVER_LABEL = "weaveipam.io/fast-failover"
 """If `true`, a pool's addresses fail over when their node has not responded for half a second."""
 RESTRICTED_LABEL = "weaveipam.io/restricted"
 """If `true`, a pool's selectors also apply to pods and Services that request the pool or its addresses."""
@@ -216,7 +216,7 @@ _DIGITS_PER_LABEL = 62
 def is_setting(key: str) -> bool:
     """Returns whether a label stores a pool setting. Daemons that predate the setting preserve labels."""
     is_text = key.rpartition(".")[0] in {ANNOUNCERS_LABEL, INTERFACES_LABEL}
-    return is_text or key in {SERVICES_LABEL, MASQUERADE_LABEL, FAST_LABEL, RESTRICTED_LABEL}
+    return is_text or key in {SERVICES_LABEL, MASQUERADE_LABEL, FAST_FAILOVER_LABEL, RESTRICTED_LABEL}
 
 
 def text_labels(key: str, text: str) -> dict[str, str]:
@@ -230,8 +230,8 @@ def text_labels(key: str, text: str) -> dict[str, str]:
     """
     digits = text.encode().hex()
     return {
-        f"{key}.{at // _DIGITS_PER_LABEL}": digits[at : at + _DIGITS_PER_LABEL]
-        for at in range(0, len(digits), _DIGITS_PER_LABEL)
+        f"{key}.{offset // _DIGITS_PER_LABEL}": digits[offset : offset + _DIGITS_PER_LABEL]
+        for offset in range(0, len(digits), _DIGITS_PER_LABEL)
     }
 
 
@@ -377,7 +377,7 @@ class Pool:
     @property
     def holds_services(self) -> bool:
         """Whether the pool is for Services: it has `services`, or contains the ranges of ServiceGroups."""
-        return bool(self.services) or OF_SERVICES in self.labels
+        return bool(self.services) or MANAGED_BY_SERVICES in self.labels
 
     @property
     def masquerade(self) -> bool | None:
@@ -396,8 +396,8 @@ class Pool:
 
     @property
     def fast_failover(self) -> bool:
-        """Whether `FAST_LABEL` is `true`."""
-        return self.label(FAST_LABEL) == "true"
+        """Whether `FAST_FAILOVER_LABEL` is `true`."""
+        return self.label(FAST_FAILOVER_LABEL) == "true"
 
     @property
     def restricted(self) -> bool:
@@ -435,7 +435,7 @@ def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) ->
     )
 
 
-def _written(pool: Pool | None) -> list[Written | None]:
+def _written(pool: Pool | None) -> list[RangeSettings | None]:
     return [] if pool is None else [part.written for part in pool.ranges]
 
 
@@ -559,7 +559,7 @@ KEPT_FROM_LABEL = "weaveipam.io/kept-from"
 """The label that names the removed member that had a durable allocation. A repeated request deletes it."""
 MANAGED_BY_LABEL = "weaveipam.io/managed-by"
 """The label by which a controller recognizes its own pool and allocations."""
-OF_SERVICES = (MANAGED_BY_LABEL, "services")
+MANAGED_BY_SERVICES = (MANAGED_BY_LABEL, "services")
 """The label and value that mark Service allocations, and the pool for the ranges of ServiceGroups."""
 IDLE_LABEL = "weaveipam.io/idle"
 """
@@ -610,7 +610,7 @@ class Allocation(NamedTuple):
         return tuple((RingId(self.network, address.family), address.range) for address in self.addresses)
 
     @property
-    def given(self) -> tuple[Assigned, ...]:
+    def client_addresses(self) -> tuple[Assigned, ...]:
         """The addresses that clients see, which exclude the name address."""
         return self.addresses[:-1] if self.name else self.addresses
 
@@ -626,19 +626,19 @@ class Allocation(NamedTuple):
         return self.name.startswith(CLUSTER)
 
     @property
-    def waits(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether this is an idle sticky name: the addresses are reserved, but no container uses them."""
-        return bool(self.name) and self.key == kept_key(self.name)
+        return bool(self.name) and self.key == idle_name_key(self.name)
 
-    def as_kept(self) -> Allocation:
+    def as_idle(self) -> Allocation:
         """Returns the allocation that reserves these addresses for their sticky name after a release."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
-        return self._replace(key=kept_key(self.name), durable=True, labels=labels, ttl_s=None)
+        return self._replace(key=idle_name_key(self.name), durable=True, labels=labels, ttl_s=None)
 
     @property
-    def lacks_idle_date(self) -> bool:
+    def lacks_idle_timestamp(self) -> bool:
         """Whether this is an idle name whose `since` may be the start of its last use. See `IDLE_LABEL`."""
-        return self.waits and all(name != IDLE_LABEL for name, _ in self.labels)
+        return self.is_idle and all(name != IDLE_LABEL for name, _ in self.labels)
 
     def idle_since(self, since: int) -> Allocation:
         """Returns a copy of this idle name whose idle time counts from the Unix time `since`."""

@@ -47,9 +47,9 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
     """
     names = tuple(names)
     prefix = f"{name.casefold()}."
-    meant = next((other for other in names if f"{other.casefold()}.".startswith(prefix)), None)
-    if meant is not None:
-        return f" Did you mean {meant}?"
+    suggestion = next((other for other in names if f"{other.casefold()}.".startswith(prefix)), None)
+    if suggestion is not None:
+        return f" Did you mean {suggestion}?"
     # A typo rarely changes both the first and the last letter.
     candidates = (
         other
@@ -57,15 +57,15 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
         if abs(len(other) - len(name)) <= _LENGTH_DIFFERENCE_MAX
         and (other[:1] == name[:1] or other[-1:] == name[-1:])
     )
-    found = get_close_matches(name, list(islice(candidates, _COMPARED_MAX)), n=1)
-    return f" Did you mean {found[0]}?" if found else ""
+    matches = get_close_matches(name, list(islice(candidates, _COMPARED_MAX)), n=1)
+    return f" Did you mean {matches[0]}?" if matches else ""
 
 
 def nearest(name: str, known: Collection[str]) -> str | None:
     """Returns the known name that is most similar to `name`, ignoring case, or None if none is close."""
     by_lower = {other.lower(): other for other in known}
-    found = get_close_matches(name.lower(), by_lower, n=1, cutoff=_SIMILARITY_MIN)
-    return by_lower[found[0]] if found else None
+    matches = get_close_matches(name.lower(), by_lower, n=1, cutoff=_SIMILARITY_MIN)
+    return by_lower[matches[0]] if matches else None
 
 
 def misspelling(keys: Iterable[str], read: Collection[str], harmless: Collection[str] = ()) -> str:
@@ -79,8 +79,12 @@ def misspelling(keys: Iterable[str], read: Collection[str], harmless: Collection
     "there is no key 'Tokn'. Did you mean token?"
     """
     for key in keys:
-        if key not in read and key not in harmless and (meant := nearest(key, [*read, *harmless])) in read:
-            return f"there is no key {key!a}. Did you mean {meant}?"
+        if (
+            key not in read
+            and key not in harmless
+            and (suggestion := nearest(key, [*read, *harmless])) in read
+        ):
+            return f"there is no key {key!a}. Did you mean {suggestion}?"
     return ""
 
 

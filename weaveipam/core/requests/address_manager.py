@@ -36,14 +36,14 @@ from weaveipam.core.protocol.messages.transfer import (
     LeaveCancelled,
     LeaveNotice,
     LeaveNoticeAck,
-    PieceFindings,
+    PieceAvailability,
     PieceRequest,
     PieceSurvey,
     SpaceRefusal,
     SpaceRequest,
     TransferMessage,
 )
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.notifications import Ready
 from weaveipam.core.protocol.records import Leased, PendingGrant, Record, RecordKey, RollbackMark
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -336,7 +336,9 @@ class AddressManager:
         # Members know a statement by this daemon that its disk lacks, so the disk was rolled back.
         forgotten_run = find_lost_statement(self.local.me, change)
         if forgotten_run is not None:
-            text = range_in_words(ownership.ring.family, Range(forgotten_run.start, forgotten_run.stop))
+            text = describe_address_range(
+                ownership.ring.family, Range(forgotten_run.start, forgotten_run.stop)
+            )
             return [
                 TakeNewIdentity(
                     f"members know what this daemon once said of {text}, and its own store does not"
@@ -365,7 +367,7 @@ class AddressManager:
                 return self.donor.survey(header, message)
             case PieceRequest():
                 return self.donor.handle_piece_request(header, message, now)
-            case PieceFindings():
+            case PieceAvailability():
                 return self._peer_requests.receive(header.sender, message, now)
             case LeaveNotice() | LeaveNoticeAck() | LeaveCancelled():
                 return self.leaver.hear(header, message, now)

@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 
 from ring.ring import Peer
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.history import (
@@ -42,7 +42,7 @@ class AllocationLister:
         """Returns one page of matching allocations, or all of them if the query has no limit."""
         if query.pool is not None and query.pool not in self._local.pools:
             suggestion = did_you_mean(
-                query.pool, (pool.name for pool in self._local.pools if not is_for_names(pool))
+                query.pool, (pool.name for pool in self._local.pools if not is_name_pool(pool))
             )
             return Refusal(
                 Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{suggestion} {LIST_POOLS_HINT}"
@@ -118,7 +118,7 @@ def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[Hi
     in_use = {
         _sort_key(allocation): allocation
         for allocation in candidates
-        if allocation and not allocation.waits and allocation.since <= query.end
+        if allocation and not allocation.is_idle and allocation.since <= query.end
     }
     return tuple(map(HistoryEntry, in_use.values()))
 

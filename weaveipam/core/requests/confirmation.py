@@ -18,7 +18,7 @@ from enum import IntEnum, auto
 
 from ring.address import subtract
 from ring.ring import Peer
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Allocation, Assigned, Loan, MemberState, RingId
 from weaveipam.core.state.local_state import LocalState
@@ -53,7 +53,7 @@ class Confirmation:
             return Verdict.AWAITED  # the disk may be outdated, and the electors may know of a release
         if not self._local.foreign.includes(allocation):
             return Verdict.CONFIRMED
-        if allocation.waits:
+        if allocation.is_idle:
             # The allocation belongs to an idle sticky name, which no container uses. By now the name may have
             # other addresses, or have the same addresses at another daemon.
             return Verdict.LOST
@@ -74,7 +74,7 @@ class Confirmation:
             detail = f"the owner of the addresses of key {allocation.key} is not known yet. Try again."
             return Refusal(Reason.NOT_READY, detail)
         loan, owner = unconfirmed[0]
-        text = range_in_words(loan.ring.family, loan.range)
+        text = describe_address_range(loan.ring.family, loan.range)
         detail = (
             f"{owner.name} owns {text} now and has not confirmed that key {allocation.key} still has it. "
             "Try again, or release the key to get another address."

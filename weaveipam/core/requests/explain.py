@@ -18,12 +18,12 @@ from ring.ring import Peer
 from ring.space import largest_block
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.keys import OWN_PREFIXES
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.symptoms import OVERSIZED
-from weaveipam.core.protocol.values import OF_SERVICES, Allocation
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
@@ -145,7 +145,7 @@ def _verb(query: AddressQuery, singular: str, plural: str) -> str:
 
 def _subject(query: AddressQuery) -> str:
     """Describes the ranges that a query specifies, or else its pools, as the subject of a sentence."""
-    texts = [range_in_words(query.ring.family, addresses) for addresses in query.within] or [
+    texts = [describe_address_range(query.ring.family, addresses) for addresses in query.within] or [
         pool_slice.pool for pool_slice in query.slices
     ]
     kind = "range" if query.within else "pool"
@@ -187,7 +187,7 @@ def why_service_pool_unavailable(local: LocalState, query: AddressQuery, request
     Before a client other than the Service controller can use such a pool, the daemon must register the pool
     as shared with the API server. `request.shared_pools` lists the pools for which it has done so.
     """
-    if request.shared_pools is None or request.dry_run or OF_SERVICES in request.labels:
+    if request.shared_pools is None or request.dry_run or MANAGED_BY_SERVICES in request.labels:
         return None
     for name in (pool_slice.pool for pool_slice in query.slices):
         if name in local.pools.for_services and name not in request.shared_pools:
@@ -201,7 +201,7 @@ def why_service_pool_unavailable(local: LocalState, query: AddressQuery, request
 def why_over_node_limit(local: LocalState, allocation: Allocation) -> Refusal | None:
     """Returns a `Refusal` if reusing a sticky name's addresses would exceed a `node_limit`, or None."""
     sizes: Counter[str] = Counter()
-    for assigned in allocation.given:
+    for assigned in allocation.client_addresses:
         sizes[assigned.pool] += assigned.range.size
     full = [pool for pool, size in sizes.items() if not local.has_room(size, pool)]
     return _why_limited(local, full) if full else None
@@ -218,7 +218,9 @@ def _why_limited(local: LocalState, pools: Sequence[str]) -> Refusal:
 
 def format_allocation(allocation: Allocation) -> str:
     """Formats the addresses of an allocation, without the hidden name address."""
-    return ", ".join(format_range(assigned.family, assigned.range) for assigned in allocation.given)
+    return ", ".join(
+        format_range(assigned.family, assigned.range) for assigned in allocation.client_addresses
+    )
 
 
 def _describe_target(query: AddressQuery, waiting: WaitingClient) -> str:

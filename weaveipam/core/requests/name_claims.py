@@ -10,7 +10,7 @@ members) therefore store replicas of them. This module implements both sides of 
   is None if only the use of the name is recorded.
 - A *place* is the ring and address under which a record is stored.
 - An *entry* asks the electors to store a record (`STORE`), to replace it with a tombstone (`END`), or to look
-  it up (`LOOK`). With `CHECK`, an elector asks the owner whether a record is still valid.
+  it up (`LOOKUP`). With `CHECK`, an elector asks the owner whether a record is still valid.
 
 The protocol works as follows:
 
@@ -94,7 +94,7 @@ class _InFlight:
     entry: NameEntry
     replied: set[Peer] = field(default_factory=set)
     in_use: set[Peer] = field(default_factory=set)
-    """For `LOOK`, the electors that have a record of the name."""
+    """For `LOOKUP`, the electors that have a record of the name."""
     has_room: bool = False
     """Whether at least one member that replied is within the cluster's limit on names."""
     sent_at: float = math.inf
@@ -456,7 +456,7 @@ class NameClaims:
         if _is_replica(entry) and not has_no_other_copy:
             self.replication.note_done(entry.record.place)
             self.replication.mark(entry.record, in_flight.replied, self._state.config.number)
-        if entry.action is NameAction.LOOK or not is_awaited:
+        if entry.action is NameAction.LOOKUP or not is_awaited:
             self._drop_entry(entry.record.place)
             if _needs_second_disk(entry):
                 self.replication.note_missed(silent)
@@ -472,7 +472,7 @@ class NameClaims:
         record, action = in_flight.entry.record, in_flight.entry.action
         if not is_name_place(record.place):
             return
-        if action is not NameAction.LOOK:
+        if action is not NameAction.LOOKUP:
             self._ending.pop(record.place, None)
             self._local.changes.confirmed |= record.place in self._wanted
             if action is NameAction.STORE:
@@ -595,7 +595,7 @@ class NameClaims:
             elif place in self._ending:
                 continue
             elif self._state.config.by_majority and self._holder(place) not in {None, self._local.me}:
-                self._begin(NameAction.LOOK, name_record(self._local, place))
+                self._begin(NameAction.LOOKUP, name_record(self._local, place))
 
     def _reconcile(self, place: Place, now: float) -> list[Step]:
         """Stores or ends the record of a name whose allocation has changed."""
@@ -608,7 +608,7 @@ class NameClaims:
             self._stored.pop(place, None)
             if place in self._ending:  # the transfer has raised the token
                 self._begin(NameAction.END, self._ending[place])
-            elif action is NameAction.LOOK and place not in self._wanted:
+            elif action is NameAction.LOOKUP and place not in self._wanted:
                 self._drop_entry(place)
             return []
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))

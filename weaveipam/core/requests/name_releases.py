@@ -5,7 +5,7 @@ The electors (voting members) store a replica of each sticky name. If this daemo
 learned of the release, they would restore the name with its old addresses.
 
 A sticky name that no container uses is *idle*, and its addresses are allocated to an internal key that
-consists of the prefix `KEPT` and the name. A client releases the name by releasing that key or its address.
+consists of the prefix `IDLE_NAME_PREFIX` and the name. A client releases the name by releasing that key or its address.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ring.address import Family
 from weaveipam.core.protocol.effects import Reply, Step
-from weaveipam.core.protocol.keys import KEPT
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Release, Released
 from weaveipam.core.protocol.values import Allocation, RingId
@@ -106,8 +106,8 @@ class NameReleases:
     def _why_late(self, delayed: _Delayed) -> Refusal:
         why = self._claims.why_waiting(delayed.place) or "needs a majority of the electors. Wait a moment"
         detail = (
-            f"the release of name {delayed.name} {why}. Then release key {KEPT}{delayed.name} again. Until "
-            f"then, the name can get its addresses back if {self._local.me.name} is removed."
+            f"the release of name {delayed.name} {why}. Then release key {IDLE_NAME_PREFIX}{delayed.name} "
+            f"again. Until then, the name can get its addresses back if {self._local.me.name} is removed."
         )
         return Refusal(Reason.NOT_READY, detail)
 
@@ -126,5 +126,9 @@ def released_name_place(request: Release, released: Sequence[Allocation]) -> Pla
 def _released_name(request: Release, released: Sequence[Allocation]) -> str:
     # `waits` is true for the allocation of an idle name.
     if released:
-        return released[0].name if released[0].waits else ""
-    return request.key.removeprefix(KEPT) if request.key and request.key.startswith(KEPT) else ""
+        return released[0].name if released[0].is_idle else ""
+    return (
+        request.key.removeprefix(IDLE_NAME_PREFIX)
+        if request.key and request.key.startswith(IDLE_NAME_PREFIX)
+        else ""
+    )

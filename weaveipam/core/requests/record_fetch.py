@@ -79,7 +79,7 @@ class RecordFetch:
         # The dummy entry carries the request number, and gets a reply even from a daemon that ignores the
         # query.
         record = NameRecord(ring, Range(first.start, first.start + 1), Token(0, 0))
-        entry = NameEntry(source.request, NameAction.LOOK, record)
+        entry = NameEntry(source.request, NameAction.LOOKUP, record)
         return NameRequest(number, (entry,), RecordQuery(tuple(spans), self._is_brief, self._origin))
 
     def take(self, member: Peer, reply: NameReply) -> Sequence[NameRecord] | None:

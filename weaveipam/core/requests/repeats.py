@@ -6,7 +6,7 @@ request. If another daemon owns the addresses by now, that daemon must first con
 them (see `confirmation.py`).
 
 The existing allocation can also belong to an *idle* sticky name, which no container uses
-(`Allocation.waits`), or be *shared* by several containers (see `shared_allocations.py`).
+(`Allocation.is_idle`), or be *shared* by several containers (see `shared_allocations.py`).
 """
 
 from __future__ import annotations
@@ -104,15 +104,17 @@ class Repeats:
             fits = satisfies(existing, queries)
         else:
             eligible_pools = {pool_slice.pool for query in queries for pool_slice in query.slices}
-            fits = existing.key == key or all(assigned.pool in eligible_pools for assigned in existing.given)
-        users = shared_allocations.users_elsewhere(self._local, existing) if existing.waits else ()
+            fits = existing.key == key or all(
+                assigned.pool in eligible_pools for assigned in existing.client_addresses
+            )
+        users = shared_allocations.users_elsewhere(self._local, existing) if existing.is_idle else ()
         if users and not (fits and request.shared):
             return self._replies.refuse(
                 waiting, Refusal(Reason.IN_USE, shared_allocations.why_used_elsewhere(existing, users))
             )
         # With `exchange`, an idle name gets new addresses in place of those that no longer match.
         if (
-            existing.waits
+            existing.is_idle
             and request.exchange
             and not users
             and not (fits and _has_families(existing, queries))
@@ -155,4 +157,6 @@ def _has_families(allocation: Allocation, queries: tuple[AddressQuery, ...]) -> 
 
     They can differ, because the pools may have gained or lost a family since the name got its addresses.
     """
-    return {assigned.family for assigned in allocation.given} == {query.ring.family for query in queries}
+    return {assigned.family for assigned in allocation.client_addresses} == {
+        query.ring.family for query in queries
+    }

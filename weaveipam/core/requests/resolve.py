@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from ring.address import Family, Range, format_range, meeting
-from weaveipam.core.protocol.keys import CLUSTER, KEPT
+from weaveipam.core.protocol.keys import CLUSTER, IDLE_NAME_PREFIX
 from weaveipam.core.protocol.name_pools import automatic_name
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -194,13 +194,16 @@ def why_malformed(request: Allocate) -> str:
     """Explains why a request is invalid regardless of the pools. Returns "" if it is valid."""
     if not _is_text(request.key, KEY_BYTES_MAX) or not request.key:
         return f"a key must have 1 to {KEY_BYTES_MAX} bytes of text"
-    if request.key.startswith(KEPT):
-        return f"keys that begin with {KEPT} are reserved for names. Ask for a sticky address with that name."
+    if request.key.startswith(IDLE_NAME_PREFIX):
+        return (
+            f"keys that begin with {IDLE_NAME_PREFIX} are reserved for names. "
+            "Ask for a sticky address with that name."
+        )
     if request.cluster_wide and (request.sticky or request.ttl_s is not None):
         return "a key that is unique in the cluster can be neither sticky nor have a time to live"
     if request.sticky and (request.sticky_name or request.name or request.key).startswith(CLUSTER):
         return f"sticky names that begin with {CLUSTER} are reserved"
-    name_bytes_max = KEY_BYTES_MAX - (len(KEPT) if request.sticky else 0)
+    name_bytes_max = KEY_BYTES_MAX - (len(IDLE_NAME_PREFIX) if request.sticky else 0)
     if not _is_text(request.name, name_bytes_max):
         return f"a name must have at most {name_bytes_max} bytes of text"
     if len(request.labels) > LABELS_MAX:
@@ -236,10 +239,10 @@ def repeated(request: Allocate, existing: Allocation) -> Allocate:
     """
     if request.other_families:
         request = _with_existing_families(request, existing)
-    if len(request.wants) != len(existing.given):
+    if len(request.wants) != len(existing.client_addresses):
         return request
     wants: list[Want] = []
-    for want, assigned in zip(request.wants, existing.given, strict=True):
+    for want, assigned in zip(request.wants, existing.client_addresses, strict=True):
         narrowed = replace(want, family=want.family or assigned.family)
         is_within = not want.within or any(within.covers(assigned.range) for within in want.within)
         may_change = want.fallback or not (want.pools or want.selector)
@@ -253,7 +256,7 @@ def _with_existing_families(request: Allocate, existing: Allocation) -> Allocate
     """Replaces `other_families` in a request with explicit wants for the families that its key has."""
     unmatched = list(request.wants)
     wants: list[Want] = []
-    for assigned in existing.given:
+    for assigned in existing.client_addresses:
         matching_want = next((want for want in unmatched if want.family in {None, assigned.family}), None)
         if matching_want is not None:
             unmatched.remove(matching_want)
@@ -263,8 +266,8 @@ def _with_existing_families(request: Allocate, existing: Allocation) -> Allocate
 
 def satisfies(existing: Allocation, queries: Sequence[AddressQuery]) -> bool:
     """Returns whether each address of an allocation matches the corresponding query."""
-    return len(existing.given) == len(queries) and all(
-        query.accepts(assigned) for assigned, query in zip(existing.given, queries, strict=True)
+    return len(existing.client_addresses) == len(queries) and all(
+        query.accepts(assigned) for assigned, query in zip(existing.client_addresses, queries, strict=True)
     )
 
 

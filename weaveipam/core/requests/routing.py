@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from ring.address import Family, Range, meeting, union
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests.routing import ALL, GetRouting, MemberAddresses, RoutingView
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Loan, Pool, RingId
 from weaveipam.core.protocol.wording import did_you_mean
@@ -119,7 +119,7 @@ def _why_unrouted(pool: Pool) -> str:
             f"pool {pool.name} is in network {pool.network}, and routes lead to the addresses of network "
             f"{DEFAULT_NETWORK} only, as both may have the same ones"
         )
-    if is_for_names(pool):
+    if is_name_pool(pool):
         return f"pool {pool.name} has addresses for names, which no interface ever has"
     return ""
 

@@ -20,7 +20,7 @@ from collections.abc import Collection, Iterable
 
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Durability, Persist, Reply, Step
-from weaveipam.core.protocol.keys import kept_key, shared_key
+from weaveipam.core.protocol.keys import idle_name_key, shared_key
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.explain import format_allocation, why_over_node_limit
@@ -44,7 +44,7 @@ def existing_for(allocations: AllocationTable, request: Allocate) -> Allocation 
     name keeps its addresses while no container uses them.
     """
     name = sticky_name_of(request)
-    keys = (request.key, key_for(request), *([kept_key(name)] if name else []))
+    keys = (request.key, key_for(request), *([idle_name_key(name)] if name else []))
     return next((allocation for key in keys if (allocation := allocations.get(request.network, key))), None)
 
 
@@ -99,7 +99,7 @@ def collect(allocations: AllocationTable, request: Collect) -> tuple[tuple[Alloc
             write = detach(allocations, allocation, gone)
             if write is not None:
                 steps.append(write)
-        elif not allocation.waits:
+        elif not allocation.is_idle:
             unused.append(allocation)
     return tuple(unused), steps
 

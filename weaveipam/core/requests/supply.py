@@ -106,7 +106,7 @@ class Supply:
     ) -> list[Step]:
         """Commits the taken addresses to an allocation, and starts its TTL."""
         self._local.changes.allocated.update((space.pool_slice, None) for space in taken)
-        steps: list[Step] = [*self.gateways.reserve_first(request, allocation.given)]
+        steps: list[Step] = [*self.gateways.reserve_first(request, allocation.client_addresses)]
         self._local.allocations.expirations.begin(now)
         return steps
 

@@ -23,7 +23,7 @@ def reusable_addresses(existing: Allocation, queries: Sequence[AddressQuery]) ->
 
     No address is returned twice.
     """
-    unused = list(existing.given)
+    unused = list(existing.client_addresses)
     reused: list[Assigned | None] = []
     for query in queries:
         suitable = next((assigned for assigned in unused if query.accepts(assigned)), None)

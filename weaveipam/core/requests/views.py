@@ -7,7 +7,7 @@ from itertools import chain
 
 from ring.address import Family, format_address
 from ring.ring import Peer
-from weaveipam.core.protocol.name_pools import is_automatic, is_for_names
+from weaveipam.core.protocol.name_pools import is_automatic, is_name_pool
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
 from weaveipam.core.protocol.requests.pools import NetworkView, PoolUse
@@ -75,7 +75,7 @@ def networks(names: Iterable[str], uses: Collection[PoolUse]) -> tuple[NetworkVi
 
 def _network_view(name: str, uses: Collection[PoolUse]) -> NetworkView:
     names = tuple(use.pool.name for use in uses if not is_automatic(use.pool))
-    uses = [use for use in uses if not is_for_names(use.pool)]
+    uses = [use for use in uses if not is_name_pool(use.pool)]
     return NetworkView(
         name,
         pools=names,

@@ -87,7 +87,7 @@ class AllocationManager:
             for allocation in self._local.allocations.starting_with(
                 pool_slice.ring.network, f"{key.rsplit('/', 2)[0]}/"
             )
-            for address in allocation.given
+            for address in allocation.client_addresses
             if address.family is pool_slice.ring.family
             for index, addresses in enumerate(within)
             if address.range.start in addresses
@@ -132,7 +132,7 @@ class AllocationManager:
     def remove_name(self, old: Allocation) -> Persist:
         """Removes the sticky name from an allocation, because another daemon now owns the name address."""
         local, boot = self._local, self._local.allocations.boots.get((old.network, old.key), "")
-        allocation = old._replace(addresses=old.given, name="")
+        allocation = old._replace(addresses=old.client_addresses, name="")
         local.foreign.remove(old)
         local.drop_allocation(old)
         local.receive_allocation(allocation, boot)
@@ -197,7 +197,7 @@ class AllocationManager:
         pods = [
             allocation
             for allocation in allocations.starting_with(network, prefix)
-            if not (allocation.durable or allocation.waits)
+            if not (allocation.durable or allocation.is_idle)
         ]
         without_boot = [pod for pod in pods if pod.labels and (pod.network, pod.key) not in allocations.boots]
         allocations.boots |= {(pod.network, pod.key): boot for pod in without_boot}
@@ -231,9 +231,9 @@ class AllocationManager:
         released: list[Allocation] = []
         for allocation in allocations:
             local.changes.freed = True
-            is_sticky = allocation.name and not (allocation.waits or allocation.cluster_wide)
+            is_sticky = allocation.name and not (allocation.is_idle or allocation.cluster_wide)
             if is_sticky and not local.foreign.includes(allocation):
-                idle_allocation = local.with_timestamp(allocation.as_kept(), now)
+                idle_allocation = local.with_timestamp(allocation.as_idle(), now)
                 steps.append(self.move_to_key(allocation, idle_allocation, ending=ending))
             else:
                 released.append(allocation)

@@ -307,7 +307,7 @@ class AllocationTable:
         self._record_transition(allocation, None)
         self._queue_if_replicated(allocation)
         if _has_no_client(allocation):
-            for assigned in allocation.given:
+            for assigned in allocation.client_addresses:
                 self.without_client[assigned.pool] += assigned.range.size
         for address in allocation.addresses:
             ring = _ring(allocation.network, address.family)
@@ -333,7 +333,7 @@ class AllocationTable:
         self.expirations.remove(allocation)
         self._queue_if_replicated(allocation)
         if _has_no_client(allocation):
-            for assigned in allocation.given:
+            for assigned in allocation.client_addresses:
                 self.without_client[assigned.pool] -= assigned.range.size
         for ring, addresses in allocation.ranges:
             del self._by_start[ring][addresses.start]
@@ -344,7 +344,7 @@ class AllocationTable:
     def _record_transition(self, allocation: Allocation, ending: Ending | None) -> None:
         """Records for the history that an allocation has ended, or has begun if `ending` is None."""
         transitions = self.transitions
-        if transitions is None or allocation.waits:
+        if transitions is None or allocation.is_idle:
             return
         # An allocation that is updated is removed and added again, and those two entries cancel out.
         last = transitions[-1].allocation if transitions and ending is None else None
@@ -360,12 +360,12 @@ class AllocationTable:
 
 def _history_identity(allocation: Allocation) -> object:
     """Returns the fields that must be equal for the history to treat two allocations as one."""
-    return allocation.network, allocation.key, allocation.given, allocation.since
+    return allocation.network, allocation.key, allocation.client_addresses, allocation.since
 
 
 def _has_no_client(allocation: Allocation) -> bool:
     """Returns whether no client uses an allocation, because it is an idle name or a gateway."""
-    return allocation.waits or allocation.key.startswith(GATEWAY)
+    return allocation.is_idle or allocation.key.startswith(GATEWAY)
 
 
 def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range]]:

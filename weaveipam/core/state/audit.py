@@ -54,7 +54,7 @@ def pod_problems(local: LocalState) -> list[Problem]:
     problems: list[Problem] = []
     for network in local.allocations.networks():
         orphans = [
-            format_range(allocation.given[0].family, allocation.given[0].range)
+            format_range(allocation.client_addresses[0].family, allocation.client_addresses[0].range)
             for key in local.vanished.keys
             if (allocation := local.allocations.get(network, key)) is not None
         ]

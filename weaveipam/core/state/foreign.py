@@ -19,7 +19,7 @@ from typing import TypeAlias
 from ring.address import Range, union
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Level, Report
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.records import Lent, RecordKey
 from weaveipam.core.protocol.values import Allocation, Loan, RingId
 from weaveipam.core.state.allocation_table import AllocationTable
@@ -61,7 +61,7 @@ class ForeignAllocations:
 
         Another daemon may have given these names different addresses in the meantime.
         """
-        return tuple(allocation for allocation in self._entries.values() if allocation.waits)
+        return tuple(allocation for allocation in self._entries.values() if allocation.is_idle)
 
     def remove(self, allocation: Allocation) -> None:
         """Stops tracking an allocation that is being released. Does nothing if it is not foreign."""
@@ -205,7 +205,7 @@ def is_owned_here(allocation: Allocation, owns: OwnsRange) -> bool:
 
 def report_lost(ring: RingId, addresses: Range, rings: Rings, allocations: AllocationTable) -> Report:
     """Reports that this daemon has lost addresses to another owner, as an error if any are in use."""
-    text = range_in_words(ring.family, addresses)
+    text = describe_address_range(ring.family, addresses)
     run = rings[ring].at(addresses.start)
     owner = "nobody" if run is None else str(run.owner)
     used = sum(loan.range.size for loan in allocations.allocated_parts(ring, addresses))

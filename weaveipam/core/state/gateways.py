@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from ring.address import Family, Range
 from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.keys import gateway_key
-from weaveipam.core.protocol.requests.allocation import Allocate, first_of_link
+from weaveipam.core.protocol.requests.allocation import Allocate, first_host_address
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.allocation_manager import AllocationManager, Taken
@@ -154,4 +154,4 @@ def _gateway_of(assigned: Assigned) -> int | None:
     """Returns the gateway that a CNI plugin would derive for an address, or None if the pool has one."""
     if assigned.gateway is not None:
         return None
-    return first_of_link(assigned.family, assigned.range.start, assigned.prefix_length)
+    return first_host_address(assigned.family, assigned.range.start, assigned.prefix_length)

@@ -118,7 +118,7 @@ class Grants:
             return []
         del self._unacknowledged[grant]
         # Clients do not request idle sticky names by key, so there is no need to remember where those went.
-        if all(allocation.waits for allocation in pending.record.allocations):
+        if all(allocation.is_idle for allocation in pending.record.allocations):
             return [Persist((), (pending.record.record_key,), Durability.PROCESS)]
         self._delivered.append(replace(pending.record, acknowledged=True))
         return [Persist((self._delivered[-1],), (), Durability.PROCESS)]
@@ -160,7 +160,9 @@ class Grants:
     def _note_allocations(self, record: PendingGrant) -> None:
         """Remembers the receiver of each allocation in a grant, except for idle sticky names."""
         keys = (
-            (allocation.network, allocation.key) for allocation in record.allocations if not allocation.waits
+            (allocation.network, allocation.key)
+            for allocation in record.allocations
+            if not allocation.is_idle
         )
         self._receivers.update(dict.fromkeys(keys, record.receiver))
 

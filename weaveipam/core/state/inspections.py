@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from weaveipam.core.protocol.effects import Notify, Report, Step
-from weaveipam.core.protocol.notifications import InspectionWanted
+from weaveipam.core.protocol.notifications import InspectionRequested
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 
 INSPECTIONS_MAX = 256
@@ -38,7 +38,7 @@ class Inspections:
         if len(self._done) > INSPECTIONS_MAX:
             del self._done[next(iter(self._done))]
         report = Report.debug("inspection-wanted", depth=int(inspection.depth), number=inspection.number)
-        return [report, Notify(InspectionWanted(inspection))]
+        return [report, Notify(InspectionRequested(inspection))]
 
     def store_report(self, report: ReportNetwork) -> None:
         """Stores the reported network state, and marks the report's inspections as finished."""

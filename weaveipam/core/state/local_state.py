@@ -43,7 +43,7 @@ from weaveipam.core.protocol.records import (
     Record,
     RecordKey,
 )
-from weaveipam.core.protocol.requests.conflicts import ReportVanished
+from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, ClusterGenesis, Pool, RingId, RingRuns
 from weaveipam.core.state.allocation_table import AllocationTable, ranges_in_ring
@@ -94,7 +94,7 @@ class LocalState:
         """Maps each member that is leaving to the number of its attempt. Persisted as `Departing` records."""
         self.cordons = Cordons(settings)
         self.inspections = Inspections()
-        self.vanished = ReportVanished(())
+        self.vanished = ReportPodMismatches(())
         """
         The latest report of allocations without a pod, and of pods without an allocation.
 
@@ -592,7 +592,7 @@ class LocalState:
         if offset_s is None:
             return allocation
         since = int(now + offset_s)
-        return allocation.idle_since(since) if allocation.waits else allocation._replace(since=since)
+        return allocation.idle_since(since) if allocation.is_idle else allocation._replace(since=since)
 
     def receive_allocation(self, allocation: Allocation, boot: str = "") -> None:
         """Adds an allocation that another daemon made. None of its addresses may be allocated here."""

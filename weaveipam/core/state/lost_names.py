@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.name_pools import ranges_in_words
+from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.core.state.name_store import Place
@@ -41,7 +41,7 @@ class LostNames:
         """Records and reports that an allocation's addresses are now used by another key, or in no pool."""
         self._add(_Loss(previous))
         addresses = _format_addresses(previous)
-        if not previous.waits:
+        if not previous.is_idle:
             self._new.append(Loss("allocation-lost", f"{previous.key} (had {addresses})"))
             return Report.warning("allocation-lost", key=previous.key, range=addresses)
         self._new.append(Loss("name-lost", f"{previous.name} (had {addresses})"))
@@ -79,7 +79,9 @@ class LostNames:
         place = allocation.name_place if allocation.name and self._losses else None
         if place is None or (previous := self.unreported(place)) is None:
             return ()
-        lost = tuple(assigned for assigned in previous.given if assigned not in allocation.given)
+        lost = tuple(
+            assigned for assigned in previous.client_addresses if assigned not in allocation.client_addresses
+        )
         self._losses[place] = self._losses[place]._replace(is_reported=True)
         if not lost:
             self.forget(place)
@@ -93,4 +95,4 @@ class LostNames:
 
 def _format_addresses(previous: Allocation) -> str:
     """Formats the addresses of an allocation, without the hidden name address."""
-    return ranges_in_words(previous.ranges[: len(previous.given)])
+    return describe_address_ranges(previous.ranges[: len(previous.client_addresses)])

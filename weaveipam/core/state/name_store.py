@@ -277,7 +277,7 @@ class NameStore:
 
         `number` is the number of the next decision. Commit the writes before sending the reply.
         """
-        lookups = (entry for entry in entries if entry.action is NameAction.LOOK)
+        lookups = (entry for entry in entries if entry.action is NameAction.LOOKUP)
         in_use = tuple(entry.request for entry in lookups if entry.record.place in self._records)
         stores = [entry.record for entry in entries if entry.action is NameAction.STORE]
         # If a name has lost its previous addresses, its tombstone lists them. The reply passes them on, so

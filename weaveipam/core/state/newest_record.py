@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report, Step
-from weaveipam.core.protocol.name_pools import ranges_in_words
+from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.allocation_manager import AllocationManager
@@ -87,7 +87,7 @@ def drop_outdated(
 
 def _report_outdated(allocations: Iterable[Allocation]) -> Iterable[Report]:
     for allocation in filter(is_durable_record, allocations):
-        text = ranges_in_words(allocation.ranges[: len(allocation.given)])
+        text = describe_address_ranges(allocation.ranges[: len(allocation.client_addresses)])
         yield Report.warning(
             "allocation-outdated", key=allocation.key, network=allocation.network, range=text
         )

@@ -30,7 +30,7 @@ from ring.ring import Run
 from ring.space import Space
 from weaveipam.core.protocol.decisions import PoolDifference, RingRanges, differences
 from weaveipam.core.protocol.messages.membership import FreeHint
-from weaveipam.core.protocol.name_pools import is_automatic, is_for_names
+from weaveipam.core.protocol.name_pools import is_automatic, is_name_pool
 from weaveipam.core.protocol.values import NAMES, Assigned, Order, Pool, PoolRange, RingId
 from weaveipam.core.state.extent import changed_ranges, same_space_settings
 from weaveipam.core.state.families import default_family_pools
@@ -492,7 +492,7 @@ class Pools:
         """Adds a pool to the indexes that do not depend on addresses."""
         self._pools[pool.name] = pool
         self._count(pool, 1)
-        if not is_for_names(pool):
+        if not is_name_pool(pool):
             insort(self._names.setdefault(pool.network, []), pool.name)
         if pool.disabled or pool.node_limit is not None:
             self.disabled_or_limited.add(pool.name)
@@ -510,7 +510,7 @@ class Pools:
         for pool_slice in self.slices_of(pool.name):
             if pool_slice.ring.family not in families:
                 self._drop_space(pool_slice)
-        if not is_for_names(pool):
+        if not is_name_pool(pool):
             names = self._names[pool.network]
             del names[bisect_left(names, pool.name)]
             if not names:

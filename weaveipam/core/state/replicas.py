@@ -50,7 +50,7 @@ def replica_of(allocation: Allocation) -> Allocation | None:
     if is_durable_record(allocation):
         return as_claimed(allocation)
     if allocation.name and not allocation.cluster_wide:
-        return allocation.as_kept()
+        return allocation.as_idle()
     return None
 
 

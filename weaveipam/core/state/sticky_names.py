@@ -98,12 +98,12 @@ def as_provisional(allocation: Allocation, *, is_new: bool) -> Allocation:
 
     If the name is new, the allocation expires after `PROVISIONAL_TTL_S` unless a client receives it.
     """
-    return allocation.as_kept()._replace(durable=False, ttl_s=PROVISIONAL_TTL_S if is_new else None)
+    return allocation.as_idle()._replace(durable=False, ttl_s=PROVISIONAL_TTL_S if is_new else None)
 
 
 def is_provisional(allocation: Allocation) -> bool:
     """Returns whether an allocation is provisional, which means that no client has seen its addresses yet."""
-    return allocation.waits and not allocation.durable
+    return allocation.is_idle and not allocation.durable
 
 
 def own_names(local: LocalState) -> Iterator[NameRecord]:
@@ -189,7 +189,7 @@ def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation
     would not accept them.
     """
     allocation = requested_allocation(local, request)
-    if allocation is None or not allocation.waits or not can_transfer_allocation(local, allocation):
+    if allocation is None or not allocation.is_idle or not can_transfer_allocation(local, allocation):
         return None
     if any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges):
         return None
@@ -225,6 +225,6 @@ def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | 
         for ring, addresses in allocation.ranges
         for lent in local.loans.meeting(ring, addresses)
     ]
-    if allocation.shared or (allocation.waits and key in borrowing_keys):
+    if allocation.shared or (allocation.is_idle and key in borrowing_keys):
         return allocation._replace(key=key, durable=False)
     return None

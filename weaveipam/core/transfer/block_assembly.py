@@ -22,7 +22,7 @@ from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.messages.transfer import (
     PIECES_MAX,
     Grant,
-    PieceFindings,
+    PieceAvailability,
     PieceSurvey,
     RefusalReason,
 )
@@ -98,7 +98,7 @@ class Assembly:
     def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handles an owner's response to a survey or to the request for a piece."""
         owner = request.peer
-        if isinstance(response, PieceFindings):
+        if isinstance(response, PieceAvailability):
             self._free.update(BlockPiece(addresses, owner) for addresses in response.free)
         elif not isinstance(response, Grant):
             if response is None or response.reason is RefusalReason.NOT_READY:

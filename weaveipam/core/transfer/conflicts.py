@@ -13,17 +13,17 @@ from itertools import groupby
 
 from ring.address import format_range
 from weaveipam.core.protocol.keys import SHARED, is_shared
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.conflicts import (
     Conflicts,
-    Foreign,
+    DuplicateUse,
+    ForeignRange,
     KeyHolder,
-    LentOut,
+    LentRange,
     Problem,
     Resolution,
     ResolveConflict,
-    UsedTwice,
 )
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.protocol.wording import listed
@@ -33,33 +33,33 @@ from weaveipam.core.transfer.reclaim import Reclaimer, describe_conflict
 
 def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
     """Returns all conflicts that this daemon knows of."""
-    foreign: list[Foreign] = []
-    lent: list[LentOut] = []
-    duplicates: list[UsedTwice] = []
+    foreign: list[ForeignRange] = []
+    lent: list[LentRange] = []
+    duplicates: list[DuplicateUse] = []
     for loan, owner in local.foreign.loans(local.rings):
         is_reserved = reclaimer.is_reserved(loan, owner)
-        foreign.append(Foreign(loan.ring, loan.range, loan.key, owner, is_reserved))
+        foreign.append(ForeignRange(loan.ring, loan.range, loan.key, owner, is_reserved))
         other = reclaimer.conflicting_key(loan, owner)
         if other:
             holders = KeyHolder(loan.key, local.me), KeyHolder(other, owner)
-            duplicates.append(UsedTwice(loan.ring, loan.range, *holders))
+            duplicates.append(DuplicateUse(loan.ring, loan.range, *holders))
     for ring in local.pools.rings():
         for loan, holder in ((lent.loan, lent.holder) for lent in local.loans.of(ring)):
             if not local.rings.owns(ring, loan.range):
                 continue
-            lent.append(LentOut(ring, loan.range, KeyHolder(loan.key, holder)))
+            lent.append(LentRange(ring, loan.range, KeyHolder(loan.key, holder)))
             for allocation in local.allocations.within(ring, loan.range):
                 if not is_shared(allocation.key, loan.key):
                     holders = KeyHolder(loan.key, holder), KeyHolder(allocation.key, local.me)
-                    duplicates.append(UsedTwice(ring, loan.range, *holders))
+                    duplicates.append(DuplicateUse(ring, loan.range, *holders))
     foreign.sort(key=lambda entry: (entry.ring, entry.range, entry.key))
     return Conflicts(tuple(foreign), tuple(lent), tuple(duplicates))
 
 
 def conflict_problems(report: Conflicts) -> list[Problem]:
     """Describes the conflicts that need an operator's attention. Foreign addresses are grouped by owner."""
-    problems = [Problem("in-use-twice", describe_conflict(duplicate)) for duplicate in report.twice]
-    reported = {(duplicate.ring, duplicate.range) for duplicate in report.twice}
+    problems = [Problem("in-use-twice", describe_conflict(duplicate)) for duplicate in report.duplicates]
+    reported = {(duplicate.ring, duplicate.range) for duplicate in report.duplicates}
     foreign = [
         foreign
         for foreign in report.foreign
@@ -69,7 +69,7 @@ def conflict_problems(report: Conflicts) -> list[Problem]:
     for (adopted, owner), group in groupby(by_owner, key=lambda entry: (entry.adopted, entry.owner)):
         conflicts = list(group)
         count = sum(foreign.range.size for foreign in conflicts)
-        ranges = listed([range_in_words(foreign.ring.family, foreign.range) for foreign in conflicts])
+        ranges = listed([describe_address_range(foreign.ring.family, foreign.range) for foreign in conflicts])
         reserved = "has reserved them" if adopted else "has not confirmed that it reserves them"
         sentence = (
             f"{count} addresses in use here belong to {owner}, which {reserved} for their users: {ranges}"
@@ -94,6 +94,6 @@ def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refu
     return Refusal(Reason.NOT_FOUND, f"nothing of {text} is contested: {whose}; see weaveipam conflicts")
 
 
-def _is_migrating(foreign: Foreign) -> bool:
+def _is_migrating(foreign: ForeignRange) -> bool:
     """Returns whether an address is foreign only because of a VM migration, which needs no action."""
     return foreign.adopted and foreign.key.startswith(SHARED)

@@ -96,7 +96,7 @@ class Cordon:
     def hear(self, header: Header, message: CordonNotice | CordonNoticeAck, now: float) -> list[Step]:
         """Handles another member's cordon notice, or its acknowledgement of this daemon's notice."""
         if isinstance(message, CordonNoticeAck):
-            if message.takes and self._local.cordons.here:
+            if message.accepts_addresses and self._local.cordons.here:
                 self._accepting.add(header.sender)
             return []
         self._local.cordons.note(header.sender, now, cordoned=message.cordoned)

@@ -40,7 +40,7 @@ def idle_names(local: LocalState) -> list[Allocation]:
     return [
         allocation
         for allocation in local.allocations
-        if allocation.waits and can_transfer_allocation(local, allocation)
+        if allocation.is_idle and can_transfer_allocation(local, allocation)
         if not any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges)
     ]
 

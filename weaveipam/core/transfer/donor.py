@@ -29,14 +29,14 @@ from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.transfer import (
     Need,
-    PieceFindings,
+    PieceAvailability,
     PieceRequest,
     PieceSurvey,
     RefusalReason,
     SpaceRefusal,
     SpaceRequest,
 )
-from weaveipam.core.protocol.name_pools import ranges_in_words
+from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.records import Leased, PendingGrant, Record
 from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns, by_ring
 from weaveipam.core.state import sticky_names
@@ -108,7 +108,7 @@ class Donor:
             contents.loans,
         )
         self.grants.add(record, request, now)
-        ranges = ranges_in_words(
+        ranges = describe_address_ranges(
             (change.ring, addresses)
             for change in contents.changes
             for addresses in union(run.range for run in change.won)
@@ -139,10 +139,10 @@ class Donor:
         if self._local.pools[request.pool].per_node:  # such pools transfer only whole blocks
             return refuse(header, request, RefusalReason.NONE_FREE)
         pool_space = self._local.pools.spaces[pool_slice]
-        if request.need is Need.LOOK:
+        if request.need is Need.DRY_RUN:
             lowest = pool_space.space.lowest(request.size, request.within)
             if lowest is not None:
-                return [SendMessage(header.endpoint, PieceFindings(request.request, (lowest,)))]
+                return [SendMessage(header.endpoint, PieceAvailability(request.request, (lowest,)))]
             return refuse(header, request, RefusalReason.NONE_FREE)
         idle_allocation = sticky_names.grantable_allocation(self._local, request)
         if idle_allocation is not None:
@@ -209,7 +209,7 @@ class Donor:
             if grant.acknowledged:
                 continue
             for allocation in grant.allocations:
-                if allocation.waits:
+                if allocation.is_idle:
                     # An idle sticky name survives anyway, because the decision that removes its owner
                     # preserves it.
                     continue
@@ -253,7 +253,7 @@ class Donor:
             return refuse(header, survey, RefusalReason.NOT_READY)
         pool_slice = PoolSlice(survey.pool, survey.ring)
         free = tuple(addresses for addresses in survey.pieces if self._is_free(pool_slice, addresses))
-        return [SendMessage(header.endpoint, PieceFindings(survey.request, free))]
+        return [SendMessage(header.endpoint, PieceAvailability(survey.request, free))]
 
     def handle_piece_request(self, header: Header, request: PieceRequest, now: float) -> list[Step]:
         """Grants exactly the requested piece of a block, or refuses."""

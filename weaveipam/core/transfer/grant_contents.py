@@ -26,7 +26,7 @@ from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.transfer import Grant
-from weaveipam.core.protocol.name_pools import ranges_in_words
+from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.records import Departing, Leased, Lent, Record
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, RingId
 from weaveipam.core.state.local_state import LocalState
@@ -255,12 +255,12 @@ def _receive_allocation(
     ranges = allocation.ranges
     # For a sticky name that no client uses, only the hidden address that stands for the name must be new.
     # That address comes last.
-    awaited = ranges[-1:] if allocation.waits else ranges
+    awaited = ranges[-1:] if allocation.is_idle else ranges
     if any(subtract([addresses], union(new_ranges.get(ring, ()))) for ring, addresses in awaited):
         return None, []  # a retransmitted grant: the allocation may have been released since
-    if allocation.waits and not can_adopt(local, allocation):
+    if allocation.is_idle and not can_adopt(local, allocation):
         return None, [] if is_already_here(local, allocation) else [lose_name(local, allocation)]
-    if allocation.lacks_idle_date:  # COMPAT(0.3.0, stored): its pending grants and records have no date
+    if allocation.lacks_idle_timestamp:  # COMPAT(0.3.0, stored): its pending grants and records have no date
         allocation = local.with_timestamp(allocation, now)
     return adopt_allocation(local, allocation, donor)
 
@@ -276,7 +276,7 @@ def adopt_allocation(
     """
     ranges = allocation.ranges
     if any(local.allocations.within(ring, addresses) for ring, addresses in ranges):
-        text = ranges_in_words(ranges)
+        text = describe_address_ranges(ranges)
         detail = (
             f"{text} is in use twice: by key {allocation.key}, transferred from {donor}, and by a key here"
         )

@@ -34,7 +34,7 @@ from weaveipam.core.protocol.effects import (
     Step,
     Stop,
 )
-from weaveipam.core.protocol.keys import is_of_node
+from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import LeaveCancelled, LeaveNotice, LeaveNoticeAck
 from weaveipam.core.protocol.name_pools import size_without_names
@@ -172,7 +172,7 @@ class Leaver:
         node_allocations = [
             allocation
             for allocation in self._local.allocations
-            if is_of_node(allocation.key, self._local.me.name)
+            if is_node_key(allocation.key, self._local.me.name)
         ]
         steps += AllocationManager(self._local).release(node_allocations, now)
         return [*steps, *self._continue_leave(now), Reply(request_id, self.progress())]
@@ -219,7 +219,7 @@ class Leaver:
             obstacles=tuple(obstacles(self._local)),
             addresses=sum(map(size_without_names, ranges)),
             ranges=sum(size_without_names(addresses) > 0 for addresses in ranges),
-            gifts=tuple(
+            transfers=tuple(
                 PlannedTransfer(*transfer, len(self._local.allocations.within(*transfer[1:])))
                 for transfer in transfers
             ),
@@ -394,7 +394,7 @@ class Leaver:
             return self._send_cancellation(header.sender, header.endpoint, response.attempt)
         if response.attempt != self._attempt:
             return []
-        self._accepts[header.sender] = response.takes
+        self._accepts[header.sender] = response.accepts_addresses
         return self.advance(now)
 
     def _send_cancellation(self, peer: Peer, endpoint: Endpoint, attempt: int) -> list[Step]:

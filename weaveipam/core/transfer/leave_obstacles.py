@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ring.address import Range, format_range
-from weaveipam.core.protocol.keys import is_of_node
-from weaveipam.core.protocol.name_pools import ranges_in_words
+from weaveipam.core.protocol.keys import is_node_key
+from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.foreign import is_owned_here
 from weaveipam.core.state.local_state import LocalState
@@ -34,7 +34,7 @@ def obstacles(local: LocalState) -> list[Allocation]:
         allocation
         for allocation in local.allocations
         if not (allocation.durable and is_owned_here(allocation, owns))
-        and not is_of_node(allocation.key, local.me.name)
+        and not is_node_key(allocation.key, local.me.name)
     ]
 
 
@@ -64,7 +64,7 @@ def explain_blocked_transfer(local: LocalState) -> str:
     why = explain_blocked_finish(local)
     if why or transferable(local):
         return why
-    ranges = ranges_in_words(owned(local)[:SHOWN_MAX])
+    ranges = describe_address_ranges(owned(local)[:SHOWN_MAX])
     return f"{ranges} cannot be transferred yet: grants of other members for it have not arrived"
 
 
@@ -72,7 +72,7 @@ def _format_allocations(allocations: Sequence[Allocation]) -> str:
     """Formats up to `SHOWN_MAX` keys with their addresses."""
     texts = []
     for allocation in allocations[:SHOWN_MAX]:
-        ranges = [format_range(assigned.family, assigned.range) for assigned in allocation.given]
+        ranges = [format_range(assigned.family, assigned.range) for assigned in allocation.client_addresses]
         texts.append(f"{allocation.key} ({', '.join(ranges)})")
     more = len(allocations) - len(texts)
     return ", ".join(texts) + (f" and {more} more" if more else "")

@@ -18,7 +18,7 @@ from weaveipam.core.protocol.effects import SendMessage, Step
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
     Need,
-    PieceFindings,
+    PieceAvailability,
     PieceRequest,
     PieceSurvey,
     SpaceRefusal,
@@ -30,7 +30,7 @@ from weaveipam.core.transfer.block_candidates import pieces_of
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 PeerMessage: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
-PeerResponse: TypeAlias = Grant | PieceFindings | SpaceRefusal
+PeerResponse: TypeAlias = Grant | PieceAvailability | SpaceRefusal
 
 REFILL_TIMEOUT_FACTOR = 8
 """

@@ -37,9 +37,9 @@ from weaveipam.core.protocol.effects import Durability, Persist, Report, SendMes
 from weaveipam.core.protocol.keys import CLUSTER, is_shared
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason, SpaceRefusal, SpaceRequest
-from weaveipam.core.protocol.name_pools import range_in_words
+from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.records import Lent
-from weaveipam.core.protocol.requests.conflicts import KeyHolder, UsedTwice
+from weaveipam.core.protocol.requests.conflicts import DuplicateUse, KeyHolder
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState, RingId
 from weaveipam.core.retry import Retry
@@ -146,7 +146,7 @@ class Reclaimer:
             self._retry.again(now)
         else:
             self._retry.stop()
-        need = Need.COOLING if self._local.readiness.admitted else Need.LOOK
+        need = Need.COOLING if self._local.readiness.admitted else Need.DRY_RUN
         requests = (
             self._send_request(number, foreign, (foreign[0].range,), need)
             for number, foreign in self._requested.items()
@@ -161,7 +161,7 @@ class Reclaimer:
             allocations = self._local.allocations.within(loan.ring, loan.range)
             if all(allocation.key != loan.key for allocation in allocations):
                 del self._requested[number]
-                steps += self._send_request(number, foreign, (), Need.LOOK)
+                steps += self._send_request(number, foreign, (), Need.DRY_RUN)
         return steps
 
     def _send_request(
@@ -178,7 +178,7 @@ class Reclaimer:
         if member is None or pool_entry is None:
             return []
         allocation = self._local.allocations.get(loan.ring.network, loan.key)
-        name = "" if allocation is None or allocation.waits or allocation.shared else allocation.name
+        name = "" if allocation is None or allocation.is_idle or allocation.shared else allocation.name
         request = SpaceRequest(number, pool_entry[0], loan.ring, within, 1, need, loan.key, name=name)
         return [SendMessage(member.endpoint, request)]
 
@@ -229,7 +229,7 @@ class Reclaimer:
             return refuse(header, request, RefusalReason.NONE_FREE)
         ready = (
             self._local.readiness.serving
-            and request.need is not Need.LOOK
+            and request.need is not Need.DRY_RUN
             and self._donor.can_receive(header.sender)
         )
         # This daemon has inherited the allocation from the sender, so it returns the addresses.
@@ -237,7 +237,7 @@ class Reclaimer:
             if ready and all(self._can_transfer(ring, part) for ring, part in allocation.ranges):
                 return self._hand_back(allocation, header.sender, request.request, now)
             return refuse(header, request, RefusalReason.NOT_READY)
-        if allocation is not None and allocation.waits and allocation.name == request.name:
+        if allocation is not None and allocation.is_idle and allocation.name == request.name:
             # The sender was removed, but its container is still running, so the whole sticky name returns to
             # it in one grant. Only a request for one of the container's addresses triggers that. A request
             # for the hidden address that stands for the name does not show whether the name still has the
@@ -310,7 +310,7 @@ class Reclaimer:
     def _can_move_name(self, allocation: Allocation, loan: Loan) -> bool:
         """Returns whether a virtual machine's sticky name is unused here, and can move to the requester."""
         return (
-            allocation.waits
+            allocation.is_idle
             and is_shared(allocation.key, loan.key)
             and can_transfer_allocation(self._local, allocation)
         )
@@ -336,10 +336,10 @@ def _is_inherited(allocation: Allocation, loan: Loan, user: Peer) -> bool:
     return has_key and not allocation.name and inherited_from(allocation) == user.name
 
 
-def describe_conflict(duplicate: UsedTwice) -> str:
+def describe_conflict(duplicate: DuplicateUse) -> str:
     """Returns a message that describes a duplicate IP, with both keys and the remedy."""
     one, other = duplicate.one, duplicate.other
-    text = range_in_words(duplicate.ring.family, duplicate.range)
+    text = describe_address_range(duplicate.ring.family, duplicate.range)
     return (
         f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}; "
         "release one of the two"
@@ -347,6 +347,6 @@ def describe_conflict(duplicate: UsedTwice) -> str:
 
 
 def _report_duplicate(loan: Loan, user: KeyHolder, other: KeyHolder) -> Report:
-    detail = describe_conflict(UsedTwice(loan.ring, loan.range, user, other))
-    text = range_in_words(loan.ring.family, loan.range)
+    detail = describe_conflict(DuplicateUse(loan.ring, loan.range, user, other))
+    text = describe_address_range(loan.ring.family, loan.range)
     return Report.error("address-in-use-twice", range=text, detail=detail)

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step
-from weaveipam.core.protocol.messages.transfer import Grant, Need, PieceFindings, SpaceRequest
+from weaveipam.core.protocol.messages.transfer import Grant, Need, PieceAvailability, SpaceRequest
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse, Requester
@@ -98,7 +98,7 @@ class SequentialSearches:
             self._lower_bounds[query] = {}
             if len(owners) > DIRECT_MAX:
                 self._lower_bounds[query] = dict.fromkeys(owners, bound)
-                requests = [self._ask(query, owner, lowest, Need.LOOK, now) for owner in owners]
+                requests = [self._ask(query, owner, lowest, Need.DRY_RUN, now) for owner in owners]
                 return [step for request in requests for step in request] or None
         lower_bounds = self._lower_bounds[query]
         # The sort is stable, so owners that tie stay ordered by their lowest address. An owner that has not
@@ -113,7 +113,7 @@ class SequentialSearches:
     def handle_response(self, request: PeerRequest, response: PeerResponse | None) -> None:
         """Records the lowest free address that an owner has offered or granted."""
         lower_bounds = self._lower_bounds[request.query]
-        if isinstance(response, PieceFindings) and response.free:
+        if isinstance(response, PieceAvailability) and response.free:
             lower_bounds[request.peer] = response.free[0].start
         elif isinstance(response, Grant):  # the address may already be allocated to a client
             lower_bounds[request.peer] = response.runs[0].start

@@ -23,7 +23,7 @@ from aiohttp.http_exceptions import BadHttpMessage
 from ring.address import Family
 from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
-from weaveipam.core.protocol.name_pools import is_for_names
+from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
@@ -293,7 +293,7 @@ class _Handlers:
         rings = {
             RingId(use.pool.network, part.family)
             for use in pools.pools
-            if not is_for_names(use.pool)
+            if not is_name_pool(use.pool)
             for part in use.pool.ranges
             if network in {None, use.pool.network} and family in {None, part.family}
         }

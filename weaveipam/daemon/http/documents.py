@@ -27,7 +27,7 @@ from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, 
 from weaveipam.core.protocol.requests.conflicts import (
     Check,
     Conflicts,
-    Foreign,
+    ForeignRange,
     KeyHolder,
     Resolution,
 )
@@ -45,7 +45,7 @@ from weaveipam.core.protocol.requests.remote import ClaimResults, MemberReport, 
 from weaveipam.core.protocol.requests.routing import MemberAddresses, RoutingView
 from weaveipam.core.protocol.requests.settings import Keyring
 from weaveipam.core.protocol.requests.status import (
-    Forming,
+    FormationStatus,
     MemberList,
     MemberView,
     RingView,
@@ -124,8 +124,8 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
             return without_version(_routing_view(response))
         case MemberResponses() | MemberReport() | History() | ServicePools() | RecordPage() | ClaimResults():
             raise AssertionError("no route returns this response directly; its handler must convert it")
-        case Forming():
-            names = [other.peer.name for other in response.answered]
+        case FormationStatus():
+            names = [other.peer.name for other in response.unformed_peers]
             return {"cluster_id": response.cluster_id, "answered": names}
         case _:
             assert_never(response)
@@ -191,9 +191,9 @@ def _status(status: Status) -> responses.Status:
         "sealed": status.sealed,
         "contested": status.contested,
         "foreign": status.foreign,
-        "unadopted": status.unadopted,
+        "unadopted": status.unprotected,
         "lent": status.lent,
-        "twice": status.twice,
+        "twice": status.duplicates,
         "closed": [*map(identity, status.closed)],
         "pools": pool_documents(status.pools),
     }
@@ -238,7 +238,7 @@ def _departure(leave: LeaveProgress) -> responses.Departure:
         "ranges": leave.ranges,
         "gifts": [
             {"heir": gift.heir.name, **_range_fields(gift.ring, gift.range), "leases": gift.allocations}
-            for gift in leave.gifts
+            for gift in leave.transfers
             if not NAMES.covers(gift.range)
         ],
         "unacknowledged": dict(leave.unacknowledged),
@@ -253,12 +253,12 @@ def _conflicts(conflicts: Conflicts) -> responses.Conflicts:
         "lent": [{**_range_fields(lent.ring, lent.range), **_holder(lent.holder)} for lent in conflicts.lent],
         "twice": [
             {**_range_fields(twice.ring, twice.range), "holders": [_holder(twice.one), _holder(twice.other)]}
-            for twice in conflicts.twice
+            for twice in conflicts.duplicates
         ],
     }
 
 
-def _foreign(foreign: Foreign) -> responses.ForeignAddresses:
+def _foreign(foreign: ForeignRange) -> responses.ForeignAddresses:
     return {
         **_range_fields(foreign.ring, foreign.range),
         "owner": foreign.owner.name,
@@ -313,7 +313,7 @@ def allocation_document(
     document: responses.Allocation = {
         "key": allocation.key,
         "network": allocation.network,
-        "addresses": [_assigned(assigned) for assigned in allocation.given],
+        "addresses": [_assigned(assigned) for assigned in allocation.client_addresses],
         "name": None if allocation.cluster_wide else allocation.name or None,
         "cluster_key": allocation.cluster_wide,
         "durable": allocation.durable,

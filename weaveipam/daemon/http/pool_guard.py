@@ -157,14 +157,14 @@ class _Guard:
                 self._check_allocation(allocation)
                 return Release(
                     allocation.key,
-                    (allocation.given[0].family, allocation.given[0].range.start),
+                    (allocation.client_addresses[0].family, allocation.client_addresses[0].range.start),
                     allocation.network,
                 )
         return None
 
     def _check_allocation(self, allocation: Allocation) -> None:
         self._check_key(allocation.key)
-        for assigned in allocation.given:
+        for assigned in allocation.client_addresses:
             if assigned.pool not in self.scope.pools:
                 raise self.scope.refusal(f"key {allocation.key} has an address of pool {assigned.pool}")
 

@@ -19,7 +19,7 @@ from weaveipam.config.config import Config, parse_endpoint
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetInit, SetJoin, SetWaitReason
-from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.formation import (
     PAUSE_S,
@@ -85,9 +85,9 @@ class Bootstrap:
         if keys is not None:
             await keys.known.wait()
         while True:
-            node = await self._ask(GetForming())
+            node = await self._ask(GetFormationStatus())
             # The daemon has left the cluster, or is about to change its identity.
-            if not isinstance(node, Forming):
+            if not isinstance(node, FormationStatus):
                 await asyncio.sleep(PAUSE_S)
                 continue
             step = self._formation.next_step(node)
@@ -101,7 +101,7 @@ class Bootstrap:
             except (ApiError, ConfigError) as error:
                 self._formation.failed(str(error))
 
-    async def _perform(self, step: Step, node: Forming) -> None:
+    async def _perform(self, step: Step, node: FormationStatus) -> None:
         """Performs one step, and passes its result back to the planner."""
         formation, discovery = self._formation, self._discovery
         match step:
@@ -118,7 +118,7 @@ class Bootstrap:
                 self._report(Report.info("forms-cluster", founder=str(node.peer)))
                 await self._ask(SetInit((node.peer.name,), is_first=True))
 
-    async def _update_peers(self, node: Forming) -> None:
+    async def _update_peers(self, node: FormationStatus) -> None:
         """Sends the node the peers to contact if they have changed, stores them, and logs any problems."""
         listed = self._formation.endpoints(node)
         if listed and listed != self._listed_peers:
@@ -131,7 +131,7 @@ class Bootstrap:
             await self._ask(SetJoin(tuple(dict.fromkeys((*self._listed_peers, *join)))))
         self._report_problems(node)
 
-    async def _update_wait_reason(self, node: Forming) -> None:
+    async def _update_wait_reason(self, node: FormationStatus) -> None:
         """Updates the node's wait reason, which appears in its status and its log."""
         if node.cluster_id or not self._may_form or node.now < self._wait_reason_at + WAIT_REASON_INTERVAL_S:
             return
@@ -140,7 +140,7 @@ class Bootstrap:
             self._wait_reason, self._wait_reason_at = waiting, node.now
             await self._ask(SetWaitReason(waiting[1]))
 
-    def _report_problems(self, node: Forming) -> None:
+    def _report_problems(self, node: FormationStatus) -> None:
         """Logs a warning for each new problem with the API server or the cluster's ConfigMap."""
         formation, name = self._formation, f"{self._namespace}/{OBJECT}"
         self._report_once("api-server-away", formation.last_error)

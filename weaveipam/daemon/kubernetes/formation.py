@@ -65,7 +65,7 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import TypeAlias
 
-from weaveipam.core.protocol.requests.status import Forming
+from weaveipam.core.protocol.requests.status import FormationStatus
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.retry import Retry
 from weaveipam.kube.discovery import Agent, Entry
@@ -148,7 +148,7 @@ class FormationPlanner:
     Plans the steps with which one daemon forms or joins the cluster, and later maintains the entry.
 
     Call `next_step`, perform the step, and pass its result to the method that the step's class names. If the
-    step fails, call `failed` instead. All times are on the node's clock, `Forming.now`.
+    step fails, call `failed` instead. All times are on the node's clock, `FormationStatus.now`.
 
     Args:
         rng: Chooses which daemons to contact.
@@ -186,7 +186,7 @@ class FormationPlanner:
         self._seen_at = math.inf
         """When this member last saw another live member."""
 
-    def next_step(self, node: Forming) -> Step:
+    def next_step(self, node: FormationStatus) -> Step:
         """Returns the next step for the node's current state."""
         self._now = node.now
         if self._entry_at is None:
@@ -225,7 +225,7 @@ class FormationPlanner:
         longest_s = RETRY_S if self.since < math.inf else REVIEW_S
         self._retry_at = self._now + Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
 
-    def endpoints(self, node: Forming) -> tuple[Endpoint, ...]:
+    def endpoints(self, node: FormationStatus) -> tuple[Endpoint, ...]:
         """Returns the peers that the node should contact to find a cluster. Empty if none are listed."""
         if self.is_would_be_founder(node):
             chosen = self.agents
@@ -242,13 +242,13 @@ class FormationPlanner:
         """Seconds between two polls of data that changes slowly. It grows with the number of daemons."""
         return max(PAUSE_S, len(self.agents) / POLLS_PER_S)
 
-    def is_would_be_founder(self, node: Forming) -> bool:
+    def is_would_be_founder(self, node: FormationStatus) -> bool:
         """Returns whether this daemon is the would-be founder: listed first, while the entry is unclaimed."""
         if not self._may_form or self.entry is None or self.entry.founder or self.entry.cluster:
             return False
         return bool(self.agents) and is_agent(self.agents[0], node)
 
-    def _plan_as_newcomer(self, node: Forming) -> Step:
+    def _plan_as_newcomer(self, node: FormationStatus) -> Step:
         """Returns the next step for a daemon that belongs to no cluster."""
         self.since = min(self.since, node.now)
         self._seen_at = math.inf
@@ -277,7 +277,7 @@ class FormationPlanner:
                 return FormCluster()
         return self._plan_as_founder(node, self.entry) if will_found else Pause(self._pause_s)
 
-    def _plan_as_founder(self, node: Forming, entry: Entry) -> Step:
+    def _plan_as_founder(self, node: FormationStatus, entry: Entry) -> Step:
         """Returns the would-be founder's next step. It nominates itself once no daemon can have a cluster."""
         assert self._entry_at is not None
         self.silent = self.silent_since(self._entry_at, node)
@@ -289,9 +289,9 @@ class FormationPlanner:
             return Pause(TICK_S)
         return WriteEntry(replace(entry, founder=str(node.peer)))
 
-    def silent_since(self, at: float, node: Forming) -> tuple[Agent, ...]:
+    def silent_since(self, at: float, node: FormationStatus) -> tuple[Agent, ...]:
         """Returns the other listed daemons that have not replied since `at` that they have no cluster."""
-        fresh = [other for other in node.answered if other.at > at]
+        fresh = [other for other in node.unformed_peers if other.at > at]
         names, endpoints = {other.peer.name for other in fresh}, {other.endpoint for other in fresh}
         return tuple(
             agent
@@ -306,7 +306,7 @@ class FormationPlanner:
 
     # Members
 
-    def _plan_as_member(self, node: Forming) -> Step:
+    def _plan_as_member(self, node: FormationStatus) -> Step:
         """Returns a member's next step: fill in an empty entry, or list the daemons if it is isolated."""
         self.since = math.inf
         assert self._entry_at is not None
@@ -328,6 +328,6 @@ class FormationPlanner:
         return Pause(CHECK_S)
 
 
-def is_agent(agent: Agent, node: Forming) -> bool:
+def is_agent(agent: Agent, node: FormationStatus) -> bool:
     """Returns whether a listed daemon is the daemon that `node` describes."""
     return agent.name == node.peer.name or agent.endpoint == node.endpoint

@@ -14,7 +14,7 @@ from contextlib import suppress
 
 from ring.ring import Peer
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.retry import Retry
 from weaveipam.daemon.kubernetes.formation import CHECK_S, PAUSE_S, REVIEW_S
 from weaveipam.errors import ConfigError
@@ -33,7 +33,7 @@ async def keep_registered(client: Client, last_uid: str, ask: Ask) -> None:
     """
     poll, me = Retry(PAUSE_S, CHECK_S), None
     while True:
-        if isinstance(node := await ask(GetForming()), Forming) and node.peer != me:
+        if isinstance(node := await ask(GetFormationStatus()), FormationStatus) and node.peer != me:
             me = node.peer
             await register_node(client, me, last_uid)
         last_uid = ""  # the previous registration covers only the identity with which the daemon started

@@ -18,8 +18,13 @@ from ring.address import format_range, parse_address
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Ask, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
-from weaveipam.core.protocol.requests.status import Forming, GetForming, GetServicePools, ServicePools
-from weaveipam.core.protocol.values import OF_SERVICES, Pool
+from weaveipam.core.protocol.requests.status import (
+    FormationStatus,
+    GetFormationStatus,
+    GetServicePools,
+    ServicePools,
+)
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError
@@ -141,10 +146,10 @@ class ServicePledge:
 
     async def _review(self) -> None:
         """Publishes the pledge if it has changed, and learns from the ledger which pools are shared."""
-        node, pools = await self._ask(GetForming()), await self._list_pools()
+        node, pools = await self._ask(GetFormationStatus()), await self._list_pools()
         # A daemon that has pledged continues even without pools, because a pledge without ranges withdraws
         # the previous one.
-        if not isinstance(node, Forming) or not (pools or self._has_pledged):
+        if not isinstance(node, FormationStatus) or not (pools or self._has_pledged):
             return
         # The node already rejects new requests from other clients for these pools, so this finds all their
         # allocations.
@@ -178,7 +183,7 @@ class ServicePledge:
         response = await self._ask(GetAllocations(pool=pool.name))
         if not isinstance(response, Allocations):
             raise WeaveipamError("the daemon cannot list its allocations now")
-        return any(OF_SERVICES not in allocation.labels for allocation in response.allocations)
+        return any(MANAGED_BY_SERVICES not in allocation.labels for allocation in response.allocations)
 
 
 def _unrecorded_in(ledger: Ledger, pools: Sequence[Pool]) -> list[str]:

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetKeyring, SetWaitReason
-from weaveipam.core.protocol.requests.status import Forming, GetForming
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.retry import Retry
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.formation import PAUSE_S, POLLS_PER_S
@@ -92,8 +92,8 @@ class SharedKeys:
         # `idle_since` is when a member last read the Secret. Minus infinity means that a read is due.
         retry, idle_since = Retry(PAUSE_S, self._read_s), -math.inf
         while True:
-            response = await ask(GetForming())
-            node = response if isinstance(response, Forming) else None
+            response = await ask(GetFormationStatus())
+            node = response if isinstance(response, FormationStatus) else None
             member = node if node is not None and node.cluster_id else None
             if self._is_read_due:
                 self._is_read_due, idle_since = False, -math.inf

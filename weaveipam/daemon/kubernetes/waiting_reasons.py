@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from weaveipam.core.protocol.requests.status import Forming
+from weaveipam.core.protocol.requests.status import FormationStatus
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.formation import READ_S, FormationPlanner, is_agent
 from weaveipam.daemon.kubernetes.origin import SET_ASIDE_NAME
@@ -21,7 +21,7 @@ JOIN_ADVICE_AFTER_S = 120.0
 """Replaces `ADVICE_AFTER_S` if the ConfigMap names a cluster, which the controller may end after a minute."""
 
 
-def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> str:
+def why_waiting(formation: FormationPlanner, node: FormationStatus, namespace: str) -> str:
     """Returns why the daemon is waiting for a cluster. After a while, the text also includes advice."""
     entry = formation.entry
     if formation.last_error:
@@ -46,7 +46,7 @@ def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> s
     return _why_not_formed(formation, node, namespace, is_late=is_late)
 
 
-def why_differing(entry: Entry | None, node: Forming, namespace: str, data_dir: Path) -> str:
+def why_differing(entry: Entry | None, node: FormationStatus, namespace: str, data_dir: Path) -> str:
     """Returns advice if the ConfigMap names a different cluster than the daemon's, and otherwise ""."""
     if entry is None or not node.cluster_id or entry.cluster in {"", node.cluster_id}:
         return ""
@@ -64,7 +64,7 @@ def advise_on_differing(entry: Entry, cluster: str, namespace: str, data_dir: Pa
 
 
 def _why_not_joined(
-    formation: FormationPlanner, node: Forming, which: str, namespace: str, *, is_late: bool
+    formation: FormationPlanner, node: FormationStatus, which: str, namespace: str, *, is_late: bool
 ) -> str:
     """Returns the message for a daemon that has reached no member of the cluster described by `which`."""
     asked = (
@@ -76,7 +76,9 @@ def _why_not_joined(
     return f"{text}. {_reset_advice(namespace)}" if is_late else text
 
 
-def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, *, is_late: bool) -> str:
+def _why_not_formed(
+    formation: FormationPlanner, node: FormationStatus, namespace: str, *, is_late: bool
+) -> str:
     """Returns why the daemon is waiting while the ConfigMap names no founder."""
     agents = formation.agents
     if not agents:

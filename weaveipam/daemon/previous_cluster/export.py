@@ -22,8 +22,8 @@ from weaveipam.core.protocol import keys
 from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.records import Born, ConfigRecord, Leased, Owned, PendingGrant, Record
 from weaveipam.core.protocol.values import (
+    MANAGED_BY_SERVICES,
     NAME_CHARACTERS_MAX,
-    OF_SERVICES,
     STATEFUL_POD_LABEL,
     Allocation,
     Pool,
@@ -76,11 +76,13 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
     stored = (record.config.pools for record in records if isinstance(record, ConfigRecord))
     previous = next(stored, genesis.pools)
     # Later entries are more reliable, so they replace earlier ones that have the same addresses.
-    latest = {(item.network, item.given): (item, node) for item, node in _list_allocations(records)}
+    latest = {
+        (item.network, item.client_addresses): (item, node) for item, node in _list_allocations(records)
+    }
     kept = [(durable, node) for item, node in latest.values() if (durable := _surviving_part(item))]
     if not kept:
         return None
-    names = {address.pool for allocation, _ in kept for address in allocation.given}
+    names = {address.pool for allocation, _ in kept for address in allocation.client_addresses}
     used = [pool for pool in previous if pool.name in names]
     needed = (pool for pool in previous if pool.name in names or any(_encloses(pool, item) for item in used))
     pools = (_fit_pool(pool, configured) for pool in needed)
@@ -121,14 +123,14 @@ def _surviving_part(allocation: Allocation) -> Allocation | None:
     belongs_to_kubernetes = (
         allocation.key.startswith((keys.NODE, keys.GATEWAY))
         or allocation.name.startswith(keys.CLAIM)
-        or OF_SERVICES in allocation.labels
+        or MANAGED_BY_SERVICES in allocation.labels
         or STATEFUL_POD_LABEL in dict(allocation.labels)
     )
-    if belongs_to_kubernetes or not allocation.given:
+    if belongs_to_kubernetes or not allocation.client_addresses:
         return None
     if allocation.durable and not allocation.shared:
         return allocation
-    return allocation.as_kept() if allocation.name and not allocation.cluster_wide else None
+    return allocation.as_idle() if allocation.name and not allocation.cluster_wide else None
 
 
 def _encloses(outer: Pool, inner: Pool) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, TypeVar
 
 from ring.address import Family, Range, format_range, parse_range
-from weaveipam.core.protocol.keys import cluster_name, kept_key, shared_key
+from weaveipam.core.protocol.keys import cluster_name, idle_name_key, shared_key
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, STATEFUL_POD_LABEL
 from weaveipam.integrations.migration.entries import FormatError
@@ -55,7 +55,7 @@ class AllocationRecord:
     @property
     def is_idle(self) -> bool:
         """Whether the record keeps a sticky name's addresses while no client is using them."""
-        return bool(self.name) and self.key == kept_key(self.name)
+        return bool(self.name) and self.key == idle_name_key(self.name)
 
     @property
     def is_shared(self) -> bool:
@@ -75,7 +75,7 @@ class AllocationRecord:
     def as_idle(self) -> AllocationRecord:
         """Returns the record that the sticky name would have after the key is released."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
-        return replace(self, key=kept_key(self.name), durable=True, labels=labels, ttl=None)
+        return replace(self, key=idle_name_key(self.name), durable=True, labels=labels, ttl=None)
 
     def document(self) -> dict[str, Any]:
         """Returns the record as a JSON object for `read_record`. Fields with default values are omitted."""

@@ -22,7 +22,7 @@ from typing import Any
 from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.node_profile import NodeProfile, document_of
+from weaveipam.core.protocol.node_profile import NodeProfile, profile_to_document
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import ServicePorts
 from weaveipam.routing.kernel_events import LinkEvents
@@ -192,7 +192,7 @@ class Announcer:
     def _reconcile(self, holder: AddressHolder) -> None:
         """Reports the node profile to the daemon, and applies its response."""
         profile = self._read_profile(holder)
-        response = self._client.report_profile(document_of(profile))
+        response = self._client.report_profile(profile_to_document(profile))
         # If the profile has changed meanwhile, the response is stale.
         if self._read_profile(holder) != profile:
             self._due_at = 0.0

@@ -14,10 +14,15 @@ from ring.ring import Peer
 from support.manager import until
 from support.patience import PATIENCE_S
 from weaveipam.controller.manager import in_background
-from weaveipam.core.protocol.node_profile import Link, NodeProfile, content_of
+from weaveipam.core.protocol.node_profile import Link, NodeProfile, encode_profile
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
-from weaveipam.core.protocol.requests.status import Forming, GetForming, MemberList, MemberView
+from weaveipam.core.protocol.requests.status import (
+    FormationStatus,
+    GetFormationStatus,
+    MemberList,
+    MemberView,
+)
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
@@ -45,10 +50,12 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     asyncio.get_running_loop().set_exception_handler(lambda _, context: logged.append(context["exception"]))
 
     async def ask(request: Request) -> Response:
-        if isinstance(request, GetForming):
-            return Forming(0, Peer("a", 1), place, "cluster", 1, ())
+        if isinstance(request, GetFormationStatus):
+            return FormationStatus(0, Peer("a", 1), place, "cluster", 1, ())
         views = [
-            MemberView(Peer(name, 1), place, states[name], 0, 0, is_self=False, profile=content_of(node, 999))
+            MemberView(
+                Peer(name, 1), place, states[name], 0, 0, is_self=False, profile=encode_profile(node, 999)
+            )
             for name in states
         ]
         return MemberList(tuple(views))
@@ -75,13 +82,13 @@ class Gossip:
     """The members as the daemon `a` sees them. The node `b` has the next address."""
 
     def __init__(self, **profiles: NodeProfile | None) -> None:
-        self.profiles = {name: content_of(node, 999) if node else b"" for name, node in profiles.items()}
+        self.profiles = {name: encode_profile(node, 999) if node else b"" for name, node in profiles.items()}
 
     async def ask(self, request: Request) -> Response:
         """Responds as the node does."""
         places = {"a": Endpoint("192.0.2.1", 6783), "b": Endpoint("192.0.2.2", 6783)}
-        if isinstance(request, GetForming):
-            return Forming(0, Peer("a", 1), places["a"], "cluster", 1, ())
+        if isinstance(request, GetFormationStatus):
+            return FormationStatus(0, Peer("a", 1), places["a"], "cluster", 1, ())
         if isinstance(request, SetProfile):
             self.profiles["a"] = request.content
         views = (
@@ -124,7 +131,7 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
     async with Client(Access("")) as client:
         loop = ElectionLoop(client, "a", tmp_path, gossip.ask, is_ready=is_ready.is_set)
         async with in_background(loop.follow()):
-            await until(lambda: gossip.profiles["a"] == content_of(profile(1, is_ready=False), 999))
+            await until(lambda: gossip.profiles["a"] == encode_profile(profile(1, is_ready=False), 999))
             is_ready.set()
             await loop.poll(profile(1), None, 0)
-            await until(lambda: gossip.profiles["a"] == content_of(profile(1), 999))
+            await until(lambda: gossip.profiles["a"] == encode_profile(profile(1), 999))

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.messages.names import NameMessage
 from weaveipam.core.protocol.messages.profiles import ProfileMessage
 from weaveipam.core.protocol.messages.remote import RemoteMessage
 from weaveipam.core.protocol.messages.transfer import TransferMessage
-from weaveipam.core.protocol.messages.voting import ConfigSum, DecisionMessage
+from weaveipam.core.protocol.messages.voting import ConfigSummary, DecisionMessage
 from weaveipam.core.protocol.values import Endpoint
 
 UNFORMED = bytes(8)
@@ -40,7 +40,7 @@ class Header:
     """The 8-byte hash of the cluster's initial state (`ClusterGenesis`), or `UNFORMED`."""
     sender: Peer
     endpoint: Endpoint
-    speaks: Annotated[int, Between(1, 255)] = 1
+    max_version: Annotated[int, Between(1, 255)] = 1
     """The highest wire version that the sender supports. It also supports the previous version."""
 
 
@@ -51,7 +51,7 @@ Message: TypeAlias = (
     | TransferMessage
     | FormingMessage
     | DecisionMessage
-    | ConfigSum
+    | ConfigSummary
     | NameMessage
     | ProfileMessage
     | RemoteMessage

@@ -61,12 +61,12 @@ class TableDigest:
     """The position at which the first part begins."""
     lengths: tuple[Size, ...]
     """The length of each part. Each part begins where the previous one ends."""
-    prints: Annotated[bytes, Between(FINGERPRINT_BYTES, FINGERPRINT_BYTES * PARTS_MAX)]
+    fingerprints: Annotated[bytes, Between(FINGERPRINT_BYTES, FINGERPRINT_BYTES * PARTS_MAX)]
     """`FINGERPRINT_BYTES` for each part: the low bytes of the sum of its entries' digests, big-endian."""
 
     def is_consistent(self) -> bool:
         """Returns whether there is exactly one fingerprint per part."""
-        return len(self.prints) == FINGERPRINT_BYTES * len(self.lengths)
+        return len(self.fingerprints) == FINGERPRINT_BYTES * len(self.lengths)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,13 +107,13 @@ class Sync:
     A receiver that is itself waiting for a `Synced` shares what it has, but does not send `Synced`.
     """
 
-    asked: int
+    process: int
     """
     The random ID of the sender's process.
 
     The reply repeats it, so that replies from before a restart are ignored.
     """
-    outlines: tuple[TableDigest, ...]
+    digests: tuple[TableDigest, ...]
     """A detailed digest of each of the sender's tables."""
     number: int = 0
     """The number of the last decision that the sender knows to be complete."""
@@ -125,7 +125,7 @@ class Sync:
 class Synced:
     """Ends the reply to a `Sync`. Everything that the requester lacked has been sent before this message."""
 
-    asked: int
+    process: int
     """The process ID that the `Sync` contained."""
 
 

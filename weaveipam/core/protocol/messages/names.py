@@ -30,7 +30,7 @@ class NameAction(IntEnum):
 
     If the name was not released but has lost its addresses, the tombstone lists those addresses.
     """
-    LOOK = 3
+    LOOKUP = 3
     """Only report whether a record is stored."""
     CHECK = 4
     """Asks the owner whether the name is still in use. It responds only if not, with an `END`."""
@@ -81,7 +81,7 @@ class NameReply:
     done: tuple[int, ...]
     """The IDs of the entries that were processed."""
     in_use: tuple[int, ...] = ()
-    """The IDs of the `LOOK` entries whose name has a record."""
+    """The IDs of the `LOOKUP` entries whose name has a record."""
     lost: Annotated[tuple[Allocation, ...], Since(4)] = ()
     """For names that come back into use, the earlier allocations whose addresses they have lost."""
     is_full: Annotated[bool, Since(4)] = False

@@ -27,14 +27,14 @@ class Profile:
 
 
 @dataclass(frozen=True, slots=True)
-class ProfileNews:
+class ProfileUpdate:
     """A profile that has just changed. The receiver forwards it to other members."""
 
     profile: Profile
 
 
 @dataclass(frozen=True, slots=True)
-class ProfileSum:
+class ProfileSummary:
     """A summary of the sender's profiles. It accompanies each `Ack` if the sender knows any profiles."""
 
     fingerprint: int
@@ -49,4 +49,4 @@ class ProfileQuery:
     """The sender's fingerprint for each part."""
 
 
-ProfileMessage: TypeAlias = Profile | ProfileNews | ProfileSum | ProfileQuery
+ProfileMessage: TypeAlias = Profile | ProfileUpdate | ProfileSummary | ProfileQuery

@@ -30,7 +30,7 @@ PIECES_MAX = 24
 
 
 class Need(IntEnum):
-    """How urgently a daemon needs addresses. Except for `LOOK`, a higher need makes a donor grant more."""
+    """How urgently a daemon needs addresses. Except for `DRY_RUN`, a higher need makes a donor grant more."""
 
     REFILL = 0
     """The requester is running low. The donor grants addresses only if it has plenty."""
@@ -38,8 +38,8 @@ class Need(IntEnum):
     """A client is waiting. The donor grants any free address."""
     COOLING = 2
     """A client is waiting, and no member has a free address. The donor also grants cooling addresses."""
-    LOOK = 3
-    """A dry run. The donor grants nothing, and reports in `PieceFindings` what it would grant for `FREE`."""
+    DRY_RUN = 3
+    """The donor grants nothing, and reports in `PieceAvailability` what it would grant for `FREE`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,7 @@ class PieceSurvey:
     """
     Asks which of some ranges the receiver could grant completely.
 
-    The response is `PieceFindings`, or a `SpaceRefusal` if the receiver is not ready.
+    The response is `PieceAvailability`, or a `SpaceRefusal` if the receiver is not ready.
     """
 
     request: int
@@ -157,11 +157,11 @@ class PieceSurvey:
 
 
 @dataclass(frozen=True, slots=True)
-class PieceFindings:
+class PieceAvailability:
     """Lists the ranges that the sender could grant now. The sender does not reserve them."""
 
     request: int
-    """The ID of the `PieceSurvey`, or of a `SpaceRequest` with `Need.LOOK`."""
+    """The ID of the `PieceSurvey`, or of a `SpaceRequest` with `Need.DRY_RUN`."""
     free: tuple[Range, ...]
     """The surveyed ranges that are free, or the single block that the sender would grant."""
 
@@ -207,7 +207,7 @@ class LeaveNoticeAck:
     """
 
     attempt: int
-    takes: bool
+    accepts_addresses: bool
     """Whether the sender accepts addresses: it serves clients, and is neither cordoned nor leaving."""
 
 
@@ -234,7 +234,7 @@ class CordonNotice:
 class CordonNoticeAck:
     """Acknowledges a `CordonNotice`, without committing the sender to anything."""
 
-    takes: bool
+    accepts_addresses: bool
     """Whether the sender accepts addresses: it serves clients, and is neither cordoned nor leaving."""
 
 
@@ -244,7 +244,7 @@ TransferMessage: TypeAlias = (
     | GrantAck
     | SpaceRefusal
     | PieceSurvey
-    | PieceFindings
+    | PieceAvailability
     | PieceRequest
     | LeaveNotice
     | LeaveNoticeAck

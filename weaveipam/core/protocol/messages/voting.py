@@ -318,7 +318,7 @@ class ConfigShare:
 
 
 @dataclass(frozen=True, slots=True)
-class ConfigSum:
+class ConfigSummary:
     """Identifies the sender's configuration. It accompanies some acks, and a member's `PresenceReply`."""
 
     SINCE: ClassVar[int] = 4

@@ -42,7 +42,7 @@ Query: TypeAlias = (
     | conflicts.GetCheck
     | membership.GetLeaveProgress
     | routing.GetRouting
-    | status.GetForming
+    | status.GetFormationStatus
     | remote.GetReport
     | remote.GetReplicas
 )
@@ -58,7 +58,7 @@ Request: TypeAlias = (
     | membership.ReplaceElectors
     | pools.Change
     | conflicts.ResolveConflict
-    | conflicts.ReportVanished
+    | conflicts.ReportPodMismatches
     | network.ReportNetwork
     | membership.Leave
     | membership.Stay
@@ -102,7 +102,7 @@ Response: TypeAlias = (
     | conflicts.Check
     | membership.LeaveProgress
     | routing.RoutingView
-    | status.Forming
+    | status.FormationStatus
     | remote.MemberResponses
     | remote.MemberReport
     | RecordPage

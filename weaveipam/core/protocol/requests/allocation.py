@@ -43,7 +43,7 @@ NO_GATEWAYS = Gateways()
 """The value for clients that have no gateways, or whose pools specify them."""
 
 
-def first_of_link(family: Family, address: int, prefix_length: int) -> int | None:
+def first_host_address(family: Family, address: int, prefix_length: int) -> int | None:
     """Returns the first host address in the subnet of `address`, or None if a gateway would not fit."""
     host_bits = family.bits - prefix_length
     if host_bits < _HOST_BITS_MIN:

@@ -54,7 +54,7 @@ class UnallocatedPod(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class ReportVanished:
+class ReportPodMismatches:
     """
     Reports allocations without a pod and pods without an allocation, so that `check` shows them.
 
@@ -74,7 +74,7 @@ class KeyHolder(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Foreign:
+class ForeignRange:
     """Addresses that a key uses at this daemon, although another daemon owns them."""
 
     ring: RingId
@@ -86,7 +86,7 @@ class Foreign:
 
 
 @dataclass(frozen=True, slots=True)
-class LentOut:
+class LentRange:
     """Addresses that this daemon owns, but that a key uses at another daemon."""
 
     ring: RingId
@@ -95,7 +95,7 @@ class LentOut:
 
 
 @dataclass(frozen=True, slots=True)
-class UsedTwice:
+class DuplicateUse:
     """Duplicate IPs: addresses that two keys are using."""
 
     ring: RingId
@@ -108,9 +108,9 @@ class UsedTwice:
 class Conflicts:
     """The response to `GetConflicts`. Each tuple is sorted by ring and address."""
 
-    foreign: tuple[Foreign, ...]
-    lent: tuple[LentOut, ...]
-    twice: tuple[UsedTwice, ...]
+    foreign: tuple[ForeignRange, ...]
+    lent: tuple[LentRange, ...]
+    duplicates: tuple[DuplicateUse, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +133,6 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The response to `GetCheck`, `ReportVanished` and `ReportNetwork`."""
+    """The response to `GetCheck`, `ReportPodMismatches` and `ReportNetwork`."""
 
     problems: tuple[Problem, ...]

@@ -133,7 +133,7 @@ class LeaveProgress:
     """The number of addresses that the daemon still owns."""
     ranges: int
     """The number of ranges that those addresses form."""
-    gifts: tuple[PlannedTransfer, ...]
+    transfers: tuple[PlannedTransfer, ...]
     """The next transfers, as currently planned. The list may be incomplete."""
     unacknowledged: tuple[tuple[str, int], ...]
     """For each member, its name and the number of grants to it that are in progress, sorted by name."""

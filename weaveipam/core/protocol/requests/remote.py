@@ -113,7 +113,7 @@ class ClaimResults:
 
 
 @dataclass(frozen=True, slots=True)
-class ClaimsWanted:
+class ClaimsRequested:
     """Notifies the daemon that a member has sent `Claims`. The daemon responds with `ClaimsDone`."""
 
     claims: Claims
@@ -126,9 +126,9 @@ class ClaimsWanted:
 
 @dataclass(frozen=True, slots=True)
 class ClaimsDone:
-    """The results of a `ClaimsWanted`, which the node forwards to the asker and echoes as its response."""
+    """The results of a `ClaimsRequested`, which the node forwards to the asker and echoes as its response."""
 
-    wanted: ClaimsWanted
+    wanted: ClaimsRequested
     results: ClaimResults
 
 

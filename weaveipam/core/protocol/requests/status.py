@@ -69,11 +69,11 @@ class Status:
     """Always 0, because two daemons no longer claim the same address. It is a released field of the API."""
     foreign: int = 0
     """The number of addresses that are in use at this daemon, but owned by other daemons."""
-    unadopted: int = 0
+    unprotected: int = 0
     """The number of foreign addresses that their owners do not yet protect from being allocated again."""
     lent: int = 0
     """The number of this daemon's addresses that are in use at other daemons."""
-    twice: int = 0
+    duplicates: int = 0
     """The number of addresses that two keys use at the same time."""
     closed: tuple[Peer, ...] = ()
     """The identities whose removal is decided, but that still own addresses, sorted."""
@@ -133,7 +133,7 @@ class RingView:
 
 
 @dataclass(frozen=True, slots=True)
-class GetForming:
+class GetFormationStatus:
     """Requests this daemon's progress in forming or joining a cluster. It is cheap enough for polling."""
 
 
@@ -144,12 +144,12 @@ class UnformedPeer:
     peer: Peer
     endpoint: Endpoint
     at: float
-    """When the daemon last responded, on the clock of `Forming.now`."""
+    """When the daemon last responded, on the clock of `FormationStatus.now`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Forming:
-    """The response to `GetForming`."""
+class FormationStatus:
+    """The response to `GetFormationStatus`."""
 
     now: float
     """The current time, in seconds on the node's monotonic clock."""
@@ -159,7 +159,7 @@ class Forming:
     """16 hexadecimal digits, or empty while the daemon does not belong to a cluster."""
     others_alive: int
     """The number of other members that this daemon considers alive."""
-    answered: tuple[UnformedPeer, ...]
+    unformed_peers: tuple[UnformedPeer, ...]
     """The unformed daemons that have responded, sorted by name. Empty once this daemon is in a cluster."""
     checked_at: float = 0.0
     """When a cluster-wide `check` last queried this daemon's problems and keys, or 0 if none has."""

@@ -89,7 +89,7 @@ class AddressComparison:
             self._sorted_addresses = {family: sorted(uses) for family, uses in self._uses.items()}
         labels, network = dict(allocation.labels), allocation.network
         pod = f"{labels.get('namespace')}/{labels['pod']}" if "pod" in labels else ""
-        for part in allocation.given:
+        for part in allocation.client_addresses:
             used = self._sorted_addresses[part.family]
             for address in used[bisect_left(used, part.range.start) : bisect_left(used, part.range.stop)]:
                 self._allocated[network, part.family].add(address)

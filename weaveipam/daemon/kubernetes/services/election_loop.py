@@ -19,8 +19,8 @@ from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import (
-    Forming,
-    GetForming,
+    FormationStatus,
+    GetFormationStatus,
     GetMembers,
     GetServicePools,
     MemberList,
@@ -224,8 +224,12 @@ class ElectionLoop:
 
     async def _read_members(self) -> list[MemberView] | None:
         """Returns the members that have not left or been removed. None if this daemon has no cluster."""
-        node, response = await self._ask(GetForming()), await self._ask(GetMembers())
-        if not isinstance(node, Forming) or not node.cluster_id or not isinstance(response, MemberList):
+        node, response = await self._ask(GetFormationStatus()), await self._ask(GetMembers())
+        if (
+            not isinstance(node, FormationStatus)
+            or not node.cluster_id
+            or not isinstance(response, MemberList)
+        ):
             return None
         return [view for view in response.members if not view.removed and view.state is not MemberState.LEFT]
 

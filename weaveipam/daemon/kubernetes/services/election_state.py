@@ -19,7 +19,7 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
-from weaveipam.core.protocol.node_profile import Address, NodeProfile, content_of, decode_profile
+from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberView, ServicePools
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http.announcements import EncodedResponse, encoded_response
@@ -303,7 +303,7 @@ class ElectionState:
         if timed.own is not None:
             own = rules.applied(with_relevant_conflicts(timed.own, cluster), dict(pools.labels))
             terms = self._update_terms(own, cluster, has_report=inputs.report is not None)
-            profile = content_of(own._replace(terms=terms), CONTENT_BYTES_MAX)
+            profile = encode_profile(own._replace(terms=terms), CONTENT_BYTES_MAX)
             published = decode_profile(profile) or own
             # Use the profile as the other daemons see it, so that all choose the same node. A node that still
             # holds addresses counts as ready, because the others wait for it.
@@ -335,7 +335,7 @@ def _interim_profile(published: bytes, *, is_ready: bool) -> bytes:
     last = decode_profile(published)
     if last is None or is_ready or not last.is_ready:
         return published
-    return content_of(last._replace(is_ready=False), CONTENT_BYTES_MAX)
+    return encode_profile(last._replace(is_ready=False), CONTENT_BYTES_MAX)
 
 
 def _nodes_of(cluster: ClusterView, unknown_hosts: Mapping[str, str]) -> dict[str, DaemonPod]:

@@ -841,7 +841,7 @@ WRONG_VALUES: Iterable[tuple[str, Message]] = [
     ("an integer", transfer.GrantAck(-1)),
     ("an integer", transfer.GrantAck(1 << 64)),
     ("an integer", transfer.GrantAck(True)),
-    ("is something else", membership.PingRequest(1, ("n", 1), Endpoint("h", 1))),  # type: ignore[arg-type]
+    ("has the wrong type", membership.PingRequest(1, ("n", 1), Endpoint("h", 1))),  # type: ignore[arg-type]
     ("a RefusalReason", transfer.SpaceRefusal(1, 1)),  # type: ignore[arg-type]
     ("an array", forming.Inquiry(["a"])),  # type: ignore[arg-type]
     ("text", forming.Inquiry(("n" * 4097,))),

@@ -246,7 +246,7 @@ def _unpack(packed: bytes | memoryview) -> tuple[Any, ...]:
     entries_max = min(len(packed), ENTRIES_MAX)
     raw = msgpack.unpackb(packed, use_list=False, max_array_len=entries_max, max_map_len=0, max_ext_len=0)
     if type(raw) is not tuple or not raw:
-        raise ValueError("not an array of anything")
+        raise ValueError("expected a non-empty array")
     return raw
 
 
@@ -479,7 +479,7 @@ def _split_entries(body: bytes) -> list[bytes]:
         unpacker.skip()
         ends.append(unpacker.tell())
     if ends[-1] != len(body) or not count:
-        raise ValueError("not an array of something, or bytes behind the last message")
+        raise ValueError("the packet is empty, or has bytes after the last message")
     return [body[start:stop] for start, stop in pairwise(ends)]
 
 

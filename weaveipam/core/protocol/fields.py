@@ -266,7 +266,7 @@ def _runs(where: str) -> Codec:
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from error
         if not _ONLY_INTEGERS.issuperset(map(type, integers)):
-            raise ValueError(f"{where} has runs of something else than integers")
+            raise ValueError(f"{where} has a run with a value that is not an integer")
         has_big_integers = max(integers, default=0) > U64_MAX
         return [
             peers.encode(peer_list),
@@ -424,7 +424,7 @@ def _array(cls: type, parts: Sequence[Codec], required: int, where: str, names: 
 
     def encode(value: Any) -> tuple[Any, ...]:
         if type(value) is not cls:
-            raise ValueError(f"{where} is something else")
+            raise ValueError(f"{where} has the wrong type")
         encoded = encoders()(*entries_of(value))
         if is_consistent is not None and not is_consistent(value):
             raise ValueError(f"{where} contradicts itself")
@@ -464,7 +464,7 @@ def _requiring_defaults(cls: type, codec: Codec, default_values: Mapping[str, An
     def encode(value: Any) -> Any:
         for name, default in default_values.items():
             if getattr(value, name, default) != default:
-                raise UnencodableError(f"{cls.__name__}.{name} is not left out")
+                raise UnencodableError(f"{cls.__name__}.{name} cannot be omitted")
         return codec.encode(value)
 
     return Codec(encode, codec.decode)

@@ -60,7 +60,7 @@ def check(peers_count: int, integers: Sequence[int]) -> None:
     """
     # `integers[n::INTEGERS]` is column n: 0 gap, 1 length, 2 generation, 3 epoch, 4 owner, 5 author.
     if len(integers) % INTEGERS or min(integers, default=0) < 0:
-        raise ValueError("integers that are no runs")
+        raise ValueError("the integers do not encode runs")
     if max(max(integers[4::INTEGERS], default=-1), max(integers[5::INTEGERS], default=-1)) >= peers_count:
         raise ValueError("a run of a peer that is not named")
     if max(max(integers[2::INTEGERS], default=0), max(integers[3::INTEGERS], default=0)) >= TOKEN_LIMIT:

@@ -1,15 +1,18 @@
 """
 Allocates addresses from the daemons on behalf of the Service controller or the claim controller.
 
-Each Service address or claim has an allocation key that means the same on every daemon. Once the address is
-allocated under that key, nothing else can get it: no pod, no virtual machine, and no object that a second
-leader is serving concurrently.
+A controller chooses an address itself, but must allocate it from the daemons before it publishes it. From
+then on nothing else can get that address: no pod, no virtual machine, and no object that a second leader is
+serving concurrently.
 
-If the daemon that may hold a key is unreachable, the key is allocated on the local daemon alone. A key can
-therefore have several allocations, even in different networks, until `keep` or `release` is called for it.
+Each allocation is made under a *key*, a string that identifies the Service address or claim on every daemon.
+Normally the daemons ensure that a key has only one allocation. If the daemon that may already have the key is
+unreachable, the local daemon allocates without that check. A key can therefore have several allocations, even
+in different networks, until `keep` or `release` removes the extra ones.
 
-The daemons only allocate addresses that are in a pool, so this module also maintains a pool in each network
-for the addresses that no other pool contains.
+The daemons only allocate addresses that are in a pool, but users define a controller's addresses in other
+resources, such as ServiceGroups. This module therefore also maintains the controller's *own pool* in each
+network, which contains those addresses that are in no other pool.
 """
 
 from __future__ import annotations
@@ -52,9 +55,10 @@ class TakenError(Exception):
 
 class UnavailableError(RefusedError):
     """
-    The address is held for a restore, or its owner is unreachable.
+    The address cannot be allocated now, but may be later.
 
-    `DaemonAllocations.unavailable` returns all addresses that are known to be unavailable.
+    Either the daemon that owns it is unreachable, or its pool has put it on hold until a backup has been
+    restored. `DaemonAllocations.unavailable` returns all addresses that are known to be unavailable.
     """
 
 
@@ -123,7 +127,7 @@ class DaemonAllocations:
         self._unneeded_networks: set[str] = set()
         """Networks that the controller no longer needs, but has not been able to delete yet."""
         self._source_pools: set[str] = set()
-        """The controller's own pools, and other pools with wanted addresses, as of the last `sync_pools`."""
+        """The pools that supplied the controller's addresses at the last `sync_pools`, including its own."""
         self._sync_lock = asyncio.Lock()
 
     def first(self, key: str) -> KeyAllocation | None:
@@ -267,7 +271,11 @@ class DaemonAllocations:
         await self._release(key, self._allocations_of(key))
 
     def forget(self, key: str) -> None:
-        """Drops a key that cannot be released yet. `refresh` finds it again once its daemon responds."""
+        """
+        Drops a key from the cache without releasing it, because its daemon is unreachable.
+
+        `refresh` finds the key again once that daemon responds.
+        """
         self.by_key.pop(key, None)
 
     async def _release(self, key: str, allocations: Iterable[KeyAllocation]) -> None:
@@ -288,7 +296,7 @@ class DaemonAllocations:
     # The controller's own pools
 
     def unpooled(self) -> AddressSet:
-        """Returns the wanted addresses in the default network that no pool contains yet."""
+        """Returns the controller's addresses in the default network that are not in any pool yet."""
         remaining = self._wanted().get(DEFAULT_NETWORK, {})
         for table in self._pools.tables.values():
             if remaining and _network(table) == DEFAULT_NETWORK:
@@ -332,7 +340,12 @@ class DaemonAllocations:
                 raise refusals[0]
 
     async def _sync_network(self, network: str, tables: Mapping[str, Table], unpooled: AddressSet) -> None:
-        """Does the work of `sync_pools` for one network, given its pools and its wanted addresses."""
+        """
+        Does the work of `sync_pools` for one network.
+
+        `tables` has the network's pools by name. `unpooled` starts as all addresses that the controller needs
+        there, and the ranges of other pools are subtracted from it.
+        """
         is_default = network == DEFAULT_NETWORK
         own = next((name for name, table in tables.items() if _managed_by(table) == self._name), None)
         own = own or self._unused_name(self._name if is_default else network)

@@ -6,7 +6,9 @@ emits an event when a pool changes, and when a member joins, fails, leaves or is
 automatically created pools cause no event, so the cache also refreshes periodically.
 
 A pool is represented by its *table*, a dictionary with the same keys as a `[[pool]]` table in the
-configuration file.
+configuration file. The cache also tracks two kinds of addresses that a pool does not allocate: those that are
+*draining*, and will be removed once they are unused, and those that are *held* until a restore from a backup
+has allocated them to their previous users.
 """
 
 from __future__ import annotations
@@ -96,7 +98,11 @@ class PoolCache:
         self._unreachable: set[str] = set()
         """Pools with addresses whose owner was unreachable at the last refresh."""
         self._full_refresh_at = 0.0
-        """When to fetch all pools again while members are down, because a new owner is not a pool change."""
+        """
+        When to fetch all pools again while members are down.
+
+        An incremental refresh is not enough then, because it omits pools that have only become reachable.
+        """
 
     @contextmanager
     def subscribed(self, changed: Callable[[Collection[str]], None]) -> Iterator[None]:

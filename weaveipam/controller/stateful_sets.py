@@ -1,9 +1,10 @@
 """
 Releases the sticky addresses that are tied to a StatefulSet when it is deleted or scaled down.
 
-The daemons keep such addresses under a *sticky name*, so that a recreated pod gets them back. Each allocation
-has a label with the name of its pod. The controller compares these labels with the existing StatefulSets, so
-it also catches up on changes that happened while no controller was running.
+A *sticky* address stays allocated after its pod is deleted, so that a recreated pod gets it back. The daemons
+store it under a *sticky name*, with a label that identifies the pod. The controller compares these labels
+with the existing StatefulSets, so it also catches up on changes that happened while no controller was
+running.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ The minimum interval between two comparisons, in seconds.
 While pods are terminating, the interval grows with the time since a StatefulSet last changed.
 """
 _POD = re.compile(r"([a-z0-9-]+)/([a-z0-9][a-z0-9.-]*)-([0-9]{1,10})")
-"""The format of that label: `NAMESPACE/STATEFULSET-ORDINAL`."""
+"""The format of the label that identifies the pod: `NAMESPACE/STATEFULSET-ORDINAL`."""
 
 
 class _StatefulPod(NamedTuple):

@@ -1,4 +1,8 @@
-"""The markers of a live migration, during which each node uses either the old pod network or weaveipam."""
+"""
+Detects a live migration from another pod network to weaveipam, and which nodes have been switched.
+
+During a migration, the operator switches nodes one at a time by labelling them.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +21,6 @@ def is_switched(labels: Mapping[str, str]) -> bool:
 
 
 def is_migrating(pod_spec: Mapping[str, Any]) -> bool:
-    """Returns whether a daemon pod with this spec waits for the label before installing the conflist."""
+    """Returns whether a daemon pod with this spec installs its CNI configuration only on labelled Nodes."""
     arguments = (text for container in pod_spec.get("containers", ()) for text in container.get("args") or ())
     return any(text.partition("=")[0] == _FLAG for text in arguments)

@@ -1,9 +1,10 @@
 """
 The ledger: a ConfigMap in which the controller and the daemons agree on who may assign Service addresses.
 
-A daemon *pledges* not to allocate addresses in the Service ranges to any client other than the controller,
-except in pools that are marked as *shared*. This lets the controller assign an address while its owner is
-down. The ledger has these keys:
+A Service should get an address even while the daemon that owns the address is down. That is only safe if the
+daemon cannot have allocated it to another client, such as a pod. Each daemon therefore publishes a *pledge*:
+a list of Service ranges from which it serves only the controller, unless the pool has been marked as *shared*
+with other clients. The ledger has these keys:
 
 - `pledge.NAME.INCARNATION`, written by a daemon: the digest of the ranges that it has pledged.
 - `ranges.DIGEST`, written by a daemon: the ranges of a pledge. They are stored separately because most

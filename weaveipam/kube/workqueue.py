@@ -34,7 +34,7 @@ class Topic(NamedTuple):
     subject: Hashable = None
     in_turn: bool = False
     """
-    Whether one key consumes the event.
+    Whether the waiting keys are woken one at a time, because the event benefits only one of them.
 
     If so, `wake` queues only the first waiting key, and the next key is queued when that one stops waiting.
     """
@@ -127,7 +127,7 @@ class WorkQueue(Generic[K]):
         """For each key with a timer, the time at which it fires and the timer itself."""
         self._backoffs: dict[K, Backoff] = {}
         self._waiting: dict[Topic, OrderedDict[K, int]] = {}
-        """For each topic, maps the waiting keys to the number of the call that began the wait, in order."""
+        """The waiting keys of each topic in order, each with the number of the call that began its wait."""
         self._numbers = count()
         self._topics: dict[K, Collection[Topic]] = {}
         """The topics that each key is waiting for."""
@@ -246,9 +246,9 @@ def paced(
     """
     Wraps periodic work in a function that a work queue can call, and limits how often the work runs.
 
-    The function asks to be called again after `interval_s`, unless the work returns its own `Result`. After
-    each success, the work does not run again for at least `pause_s`, nor for `pause_factor` times its own
-    duration. `pause_max_s` limits the latter pause.
+    The function asks to be called again after `interval_s`, unless the work returns its own `Result`. It may
+    also be called earlier, so each successful run is followed by a pause in which calls are postponed. The
+    pause is `pause_factor` times the duration of the run, capped at `pause_max_s`, but at least `pause_s`.
     """
     paused_until = clock.now()
 

@@ -3,7 +3,11 @@ Reconciles IPAddress objects, each of which records the address that a claim has
 
 These *address objects* are the source of truth. The reconciler marks their addresses as used in `ClaimPools`,
 and ensures that the daemons have a matching allocation for each. It also creates and deletes the objects on
-behalf of the claim reconciler. There is one reconciler for each claim API, or *contract* (see `contract`).
+behalf of the claim reconciler.
+
+There is one reconciler for each *contract*, which is the claim API of either Cluster API or Metal3 (see
+`contract`). An object has been *moved* if `clusterctl move` has copied it here from another management
+cluster.
 """
 
 from __future__ import annotations
@@ -157,7 +161,7 @@ class AddressReconciler:
         if item is None or entry is None:
             return DONE
         if "deletionTimestamp" in item["metadata"]:
-            # The claim reconciler lets the object go if its claim no longer exists.
+            # The claim reconciler removes the object's finalizer if its claim no longer exists.
             self._pools.enqueue(Claimant(self.form.name, entry.claim))
             return DONE
         if self.of(entry.claim) is not item:
@@ -183,9 +187,11 @@ class AddressReconciler:
 
     async def confirm(self, item: Object, claim: Object) -> None:
         """
-        Ensures that a claim's status may refer to an address object, by allocating its address.
+        Allocates the address in an address object, before it is published in the claim's status.
 
-        A duplicate IP that predates a migration or a move is accepted, because a machine is already using it.
+        If the address is in use elsewhere, publishing it would normally create a duplicate IP. The exception
+        is an object that another IPAM or management cluster created: its machine is already using the
+        address, so withholding it would not help.
 
         Raises:
             TakenError: the address is in use elsewhere, and publishing it would create a new duplicate.
@@ -196,7 +202,8 @@ class AddressReconciler:
             await self._allocate(entry)
         except TakenError:
             is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
-            # No other IPAM assigns an address twice from one pool, so such a duplicate cannot be an old one.
+            # The previous IPAM never assigned an address twice from one pool, so a duplicate within the pool
+            # cannot have been inherited from it.
             if is_new or entry.pool.ips().count(entry.use.ip) > 1:
                 raise
 

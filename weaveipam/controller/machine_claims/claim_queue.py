@@ -44,7 +44,8 @@ class ClaimQueue:
     """
     The claims that are waiting for an address from one pool, oldest first.
 
-    A claim is *awake* while it is in the work queue, and *asleep* while it waits for `wake` to return it.
+    A claim that finds the pool full goes to *sleep*: it keeps its position here, but is not reconciled until
+    `wake` returns it. All other claims are *awake*, which means that they are in the controller's work queue.
     """
 
     def __init__(self) -> None:

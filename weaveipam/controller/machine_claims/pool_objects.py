@@ -1,9 +1,12 @@
 """
 Reconciles pool objects, such as InClusterIPPools and Metal3's IPPools.
 
-The reconciler adds a pool's addresses to the daemons' pools, writes its usage to its status, and keeps it
-with a finalizer while it is in use. A pool's parsed spec is called its *offer* (`contract.Offer`), and
-`address_spaces` explains in which network its addresses are allocated.
+Users create a *pool object* to define the addresses that claims can get. The daemons only allocate from their
+own pools, so the reconciler first adds the object's addresses to one of those. It also writes the usage to
+the object's status, and uses a finalizer to delay the object's deletion while any address is in use.
+
+Pool objects that overlap but belong to unrelated networks can be put into different *address spaces*, each of
+which is a separate network in the daemons (see `address_spaces`).
 """
 
 from __future__ import annotations
@@ -38,7 +41,12 @@ With 10,000 claims, the API server needs about one second for each update.
 
 
 class PoolReconciler:
-    """Reconciles the pool objects of one kind. `locate` moves a pool to its address space."""
+    """
+    Reconciles the pool objects of one kind.
+
+    `clusters` watches the Cluster API Clusters, if that kind is installed. `assign_address_space` is called
+    with each pool and its object, and updates the pool's `network`.
+    """
 
     def __init__(
         self,
@@ -59,7 +67,7 @@ class PoolReconciler:
         self._clusters = clusters
         self._locate = locate
         self._moved: set[Key] = set()
-        """Pools that have moved to another address space, until the daemons have their addresses there."""
+        """Pools whose address space has changed, until the daemons have added their ranges to the new one."""
         controller.watch(self.informer, self.queue.add)
         if clusters:
             controller.watch(clusters, self._cluster_changed)
@@ -145,9 +153,10 @@ class PoolReconciler:
         self, pool: ClaimPool, item: Object, error: str, pending: Condition | None = None
     ) -> None:
         """
-        Writes a pool's counts and Ready condition.
+        Writes a pool's usage counts and Ready condition.
 
-        `pending` overrides the condition while a change is pending.
+        If `pending` is given, it replaces the usual condition, to report that a change is still waiting for
+        the daemons.
         """
         conditions = with_conditions(item, pending or _readiness(pool, item, error))
         status = {**self.form.status(item, pool.counts(), self._clock.wall()), "conditions": conditions}
@@ -158,8 +167,8 @@ class PoolReconciler:
         self._pools.note(pool, item, error=pool.error)
         if ips := pool.ips():
             await self._write_status(pool, item, refusals.blocked_deletion_message(self.form, item, ips))
-            # Deleting an address object requeues the pool, but a release in the daemon does not, so poll for
-            # that.
+            # Deleting an address object requeues the pool. If none is left, the pool is only waiting for a
+            # daemon to release an address, which triggers no event, so poll.
             return DONE if pool.addresses else Result(STATUS_DELAY_S)
         await self.informer.write_finalizer(item, self.form.finalizer, present=False)
         return DONE

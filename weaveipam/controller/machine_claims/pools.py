@@ -1,9 +1,15 @@
 """
-The in-memory state of all pool objects: their used and free addresses, and the claims that wait for one.
+The in-memory state of all pool objects: their used and free addresses, and the waiting claims.
 
-Pools in the same address space (see `address_spaces`) may overlap. Such pools are called *neighbours*, and an
-address that is used in one of them is also held in the free lists of the others. An *address object* is the
-IPAddress resource that records a claim's address.
+The claim reconciler chooses addresses from this state. An address of a pool is not free in these cases:
+
+- It is *used*: an *address object* (an IPAddress resource) has assigned it to a claim.
+- It is *in flight*: a worker is allocating or releasing it, so no other worker may choose it.
+- It is *blocked*: something other than a claim of this pool has it, for example a pod.
+- It is used or in flight in a *neighbour*, which is an overlapping pool in the same address space.
+
+In each case the address is *held* in the pool's `FreeList`, which counts the holds. Claims that cannot be
+served wait for a work queue `Topic`, and are reconciled again when that topic is woken.
 
 A new leader rebuilds this state from the Kubernetes objects. This module performs no I/O.
 """
@@ -59,7 +65,7 @@ class ClaimPool:
         self.outside = 0
         """How many of the entries in `addresses` are outside the pool's ranges."""
         self.taking: dict[Claimant, AddressRange] = {}
-        """The addresses that are held for claims while an allocation or a release is in progress."""
+        """The address that is being allocated or released for each claim."""
         self.blocked: dict[AddressRange, None] = {}
         """Addresses that are in use elsewhere, although no address object of this pool has them."""
         self.neighbours: dict[ClaimPool, None] = {}
@@ -98,7 +104,7 @@ class ClaimPool:
         return Counts(self.free_list.total, len(self.addresses), self.outside, holders, shared)
 
     def ips(self) -> list[AddressRange]:
-        """Returns the addresses of the pool's address objects, plus those in `taking`."""
+        """Returns the pool's used and in-flight addresses."""
         return [*(use.ip for use in self.addresses.values()), *self.taking.values()]
 
     def offers(self, ip: AddressRange) -> bool:
@@ -264,15 +270,15 @@ class ClaimPools:
         return ip
 
     def take(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> None:
-        """Holds an address for a claim, so that no other claim gets it until `end_take` is called."""
+        """Marks an address as in flight for a claim, so that no other claim chooses it."""
         pool.taking[claimant] = ip
         self._hold(pool, ip)
 
     def end_take(self, pool: ClaimPool, claimant: Claimant) -> None:
         """
-        Ends the hold that `take` began.
+        Ends a claim's in-flight operation, if it has one.
 
-        The address becomes free, unless an address object has it by now.
+        The address becomes free, unless an address object has been created for it in the meantime.
         """
         ip = pool.taking.pop(claimant, None)
         if ip is not None:
@@ -361,9 +367,9 @@ class ClaimPools:
 
     def sleep(self, pool: ClaimPool, claimant: Claimant) -> None:
         """
-        Puts a queued claim to sleep.
+        Puts a queued claim to sleep because its pool is full.
 
-        It is enqueued again once older claims leave a free address for it.
+        The claim is reconciled again once the pool has enough free addresses for it and all older claims.
         """
         pool.waiting.sleep(claimant)
         self._advance_queue(pool)

@@ -1,10 +1,15 @@
 """
 Reconciles a machine's IP claim, from its creation until its address is released.
 
-The steps are the same for Cluster API and Metal3, whose differences `contract` hides. To serve a claim, the
-reconciler adds a finalizer, allocates an address from the daemon, creates the *address object* (an
-IPAddress), and finally writes the claim's status. A deletion undoes these steps. Each step is idempotent and
-starts from the current state of the objects, so another leader can take over after any of them.
+To serve a claim, the reconciler adds a finalizer, allocates an address from the daemon, creates the *address
+object* (an IPAddress), and finally writes the claim's status. A deletion undoes these steps. Each step is
+idempotent and starts from the current state of the objects, so another leader can take over after any of
+them. The steps are the same for the APIs (*contracts*) of Cluster API and Metal3, whose differences the
+`contract` module hides.
+
+Claims are reconciled concurrently, but the oldest must get the last free addresses. Each pool therefore has a
+queue of claims (see `claim_queue`), and it is a claim's *turn* when the pool has enough free addresses for it
+and all older claims.
 """
 
 from __future__ import annotations
@@ -42,7 +47,7 @@ WORKERS = 8
 ATTEMPTS_TIMEOUT_S = 20.0
 """Seconds for which a claim keeps trying addresses that the daemons reject, before it is requeued."""
 SHORT_RETRY_S, LONG_RETRY_S = 5.0, 60.0
-"""Retry delays in seconds: after the daemon has rejected a claim, and for an obstacle that is not watched."""
+"""Retry delays in seconds: after a daemon error, and for problems whose end triggers no watch event."""
 POOL_GRACE_S = 2.0
 """
 Seconds before a claim reports that its pool is missing or not ready.
@@ -307,8 +312,8 @@ class ClaimReconciler:
         """
         Returns the address that an earlier attempt allocated without creating the address object, if any.
 
-        If that address is no longer free in the pool, or is not the wanted one, it is released and the result
-        is None.
+        If that address is no longer free in the pool, or the claim now requires a different one, it is
+        released and the result is None.
         """
         key = key_for(*claimant)
         if held := self._allocations.first(key):

@@ -1,10 +1,15 @@
 """
 Tracks which IPPrefixes and IPClaims of a network instance need work, and defines their order.
 
-The objects of an instance depend on each other, so they are reconciled one at a time. An object is *due* if
-it must be reconciled, and *waiting* if its claim was rejected and is retried after a relevant change. Its
-*holding* is the prefix or address that it currently has. A *static* claim requests a specific prefix or
-address, whereas a *dynamic* claim accepts any free one.
+In Nephio, a network instance is a routing domain. IPPrefixes divide its address space into nested prefixes,
+and IPClaims request prefixes or addresses inside them. These objects depend on each other, so they are
+reconciled one at a time, in the order of `sort_key`. The terms used here are:
+
+- *claim*: what an IPPrefix or IPClaim requests. A *static* claim specifies the prefix or address, whereas a
+  *dynamic* claim accepts any free one. Its *hint* is the prefix that it had before, if any.
+- *holding*: the prefix or address that an object currently has.
+- *due*: an object that must be reconciled.
+- *waiting*: an object whose claim was rejected. It becomes due again after a relevant change.
 
 This module performs no I/O.
 """
@@ -26,7 +31,7 @@ ObjectRef: TypeAlias = tuple[Kind, Key]
 """A reference to an IPPrefix or an IPClaim."""
 
 QUIET_S, QUIET_MAX_S = 1.0, 5.0
-"""Seconds without new objects before a claim may take free space, and the longest wait for such a pause."""
+"""Dynamic claims wait until no object has changed for `QUIET_S` seconds, but at most for `QUIET_MAX_S`."""
 NEED_SPACE = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
 """The rejection reasons that can be resolved when another claim releases something."""
 
@@ -158,7 +163,11 @@ def wants_space(item: Object | None) -> bool:
 
 
 def takes_free_space(claim: Claim | None) -> bool:
-    """Returns whether a dynamic claim may take space from an aggregate, which would block later prefixes."""
+    """
+    Returns whether a claim lets the planner choose any free part of an outer prefix.
+
+    The planner might choose a part that an object which has not arrived yet requests explicitly.
+    """
     if claim is None or claim.static or claim.hint:
         return False
     return claim.is_prefix or claim.kind is nesting.PrefixKind.LOOPBACK

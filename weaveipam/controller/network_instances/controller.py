@@ -1,10 +1,14 @@
 """
-Reconciles NetworkInstances, IPPrefixes and IPClaims by applying them to the daemons through the planner.
+Reconciles Nephio's NetworkInstances, IPPrefixes and IPClaims with the daemons.
 
-Each key in the work queue is a network instance, even if no NetworkInstance object exists for it. A changed
-IPPrefix or IPClaim is added to the `Agenda` of its instance, whose objects are served one at a time. `agenda`
-defines the terms *due*, *waiting* and *holding*. The planner (`weaveipam.integrations.nephio`) chooses the
-addresses, and the controller writes them to each status.
+A network instance is a routing domain, and each IPPrefix or IPClaim requests a prefix or address in one. The
+controller submits that request, called a *claim*, to the *planner* (`weaveipam.integrations.nephio`), which
+allocates from the daemons. It then writes the result, the object's *holding*, to the object's status.
+
+The objects of an instance depend on each other, so the work queue has one key per instance, even if no
+NetworkInstance object exists for it. A changed IPPrefix or IPClaim becomes *due* in the `Agenda` of its
+instance, and the due objects are served one at a time. An object *moves* if a user edits it to specify
+another instance.
 """
 
 from __future__ import annotations
@@ -42,7 +46,7 @@ from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 KINDS = (INSTANCES, PREFIXES, CLAIMS)
 CHECK_PAUSE_S = 2.0
-"""The minimum seconds between two checks for prefixes changed by a command, a gRPC client or data loss."""
+"""The minimum interval between two checks for prefixes that other clients have changed, in seconds."""
 RESYNC_S = 120.0
 """
 Seconds between two full comparisons of the objects with the daemons, which also detect changed addresses.
@@ -55,7 +59,7 @@ NO_INSTANCE_NAME = InstanceName("", "")
 """The placeholder instance for objects that do not specify one."""
 
 NoSpaceMessages = dict[Hashable, str]
-"""The rejection message for each claim `shape_of` that has found no free space in the current pass."""
+"""The rejection message for each kind of claim (see `shape_of`) that found no free space in this pass."""
 
 
 def register(manager: Manager, *, is_private: bool = False) -> None:
@@ -88,14 +92,19 @@ async def _list_outdated_instances(planner: Planner) -> list[InstanceName]:
 
 
 class InstanceController:
-    """Keeps the daemons in sync with the objects. Each `outdated` instance is deleted before it is served."""
+    """
+    Keeps the daemons in sync with the objects.
+
+    `outdated` lists the instances whose state in the daemons cannot be trusted. Each is deleted there, and
+    then rebuilt from the objects.
+    """
 
     def __init__(self, controller: Controller, planner: Planner, outdated: Collection[InstanceName]) -> None:
         self._planner = planner
         self._log = controller.manager.log
         self._clock = controller.manager.clock
         self._revision = ""
-        """The revision of all instances at the last check during which objects were in `_moving`."""
+        """The planner's overall revision when the moves in `_moving` were last retried."""
         self._agendas: dict[InstanceName, Agenda] = defaultdict(Agenda)
         self._claim_ids: dict[ObjectRef, ClaimId] = {}
         """The claim that each object may hold, which stays known even if a user removes the finalizer."""
@@ -226,7 +235,9 @@ class InstanceController:
         return True
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
-        """Serves the due objects in order. Returns early if others have become due and must be sorted in."""
+        """
+        Serves the due objects in order. Returns early if the order must be recomputed to include others.
+        """
         if any(wants_space(self._item(ref)) for ref in agenda.due):
             agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without notifying us
         claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
@@ -312,8 +323,8 @@ class InstanceController:
     ) -> None:
         """Submits an object's claim to the planner, and writes the result to its status."""
         before = agenda.held.get(ref)
-        # An older claim of the same shape has just found no space, and has priority if an address has become
-        # free since. Its next attempt also wakes this claim.
+        # If an older claim for the same space has just been rejected, do not submit this one, because it
+        # could overtake the older claim if an address has become free since. Both are retried together.
         if before is None and shape_of(claim) in no_space:
             if ref in agenda.exhausted:  # its status already reports this
                 agenda.note(ref, None, Reason.EXHAUSTED)

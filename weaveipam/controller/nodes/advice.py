@@ -1,12 +1,14 @@
 """
 Builds the events that tell operators which daemons are unreachable, and what they can do about it.
 
-The advice depends on the daemon's Node. If its kubelet is running, the daemon needs repair. Otherwise the
-operator must check the host, and then either restart it or confirm that it is down. The suggested commands
-work as printed on any machine with `kubectl`.
+The addresses of an unreachable daemon stay unusable until it returns or is removed, and the right remedy
+depends on its Node. If the kubelet is running, the daemon needs repair. Otherwise the operator must check the
+host, and then either restart it or confirm that it is down. The suggested commands work as printed on any
+machine with `kubectl`.
 
-A daemon's *identity* has the form `NAME#INCARNATION`. `removal` explains bindings and the grace period, and
-`survivors` explains what a removal needs after quorum loss. This module performs no I/O.
+A daemon's *identity* has the form `NAME#INCARNATION`, and its *binding* records the Node on which it runs
+(see `removal`). After quorum loss, a removal also needs the list of all remaining daemons, the *survivors*
+(see `survivors`). This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -29,9 +31,7 @@ from weaveipam.kube.events import MESSAGE_MAX, Event
 from weaveipam.kube.node import OUT_OF_SERVICE
 
 NAMED_MAX = 5
-"""
-The maximum number of nodes or pods that a command lists, and of per-node events in the cluster's status.
-"""
+"""The maximum number of nodes or pods in a suggested command, and of node events in the status ConfigMap."""
 
 
 def identities(rows: Collection[Mapping[str, Any]]) -> list[str]:
@@ -46,7 +46,7 @@ class Advice:
     plan: RemovalPlan
     members: Collection[MemberInfo]
     view: Mapping[str, Any]
-    """The daemon's latest report on the progress of decisions (a `RollCall`)."""
+    """The daemon's latest report on the electors and on the progress of removals (a `RollCall`)."""
     namespace: str
     """The namespace of the weaveipam DaemonSet."""
 
@@ -168,7 +168,11 @@ class Advice:
         return identities(self.view["fenced"])
 
     def _needing_operator(self, awaited: Collection[str]) -> list[str]:
-        """Returns the awaited identities that need an operator. The rest will respond or be removed soon."""
+        """
+        Filters the members that a removal is waiting for down to those that need an operator's help.
+
+        The others will either respond or be removed automatically.
+        """
         reachable = {member.name for member in self.members if member.is_reachable}
         return [
             identity

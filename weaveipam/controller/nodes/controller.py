@@ -1,10 +1,13 @@
 """
 The node controller, which removes the daemons of deleted Nodes and daemons that have lost their disk.
 
-It reads the Nodes from the API server and the members from the local daemon. `removal` turns them into a
-plan, using the *bindings* that record on which Node each daemon runs, and the cluster of daemons makes the
-final decision. While the API server or the daemon is unreachable, the controller does nothing. If all Nodes
-were deleted, it allows a new cluster to form (see `cluster_end`).
+Removing a daemon lets the other daemons reuse its addresses. The controller reads the Nodes from the API
+server and the members from the local daemon. `removal` turns them into a plan, and the daemons then agree on
+each removal by consensus. While the API server or the local daemon is unreachable, the controller does
+nothing. If all Nodes were deleted, it allows a new cluster to form (see `cluster_end`).
+
+A daemon's *identity* is its name and incarnation number, and its *binding* records the Node on which it runs.
+A daemon that loses its disk restarts with a new identity, and its *earlier* identity must be removed.
 
 A plan covers all Nodes, so there is no work queue. Watches only record that something has changed, and the
 next periodic check handles all changes together.
@@ -48,9 +51,9 @@ from weaveipam.kube.objects import condition_of, only_identity
 CHECK_S = 5.0
 """Seconds between two checks."""
 FAST_CHECK_S = 0.5
-"""Seconds between two checks while Nodes are being deleted. An elector there may be gone within seconds."""
+"""Seconds between two checks while Nodes are being deleted, so that their electors are replaced in time."""
 RESYNC_S = 30.0
-"""Seconds for which checks are skipped after a steady plan, unless the daemon or a Node reports a change."""
+"""Seconds for which checks are skipped if there was nothing to do, unless the daemon or a Node changes."""
 RESIGN_S = 30.0
 """Seconds without a response from its daemon after which the leader resigns in favour of another replica."""
 
@@ -83,7 +86,7 @@ class NodeController:
         self._responded_at = self._clock.now()
         """When the daemon last responded as a member, or its cluster last appeared to have ended."""
         self._unknown: set[str] = set()
-        """The identities that the local daemon does not know, although another replica's daemon may."""
+        """Identities whose removal the local daemon rejected as unknown. This leader does not retry them."""
         self._informer = controller.informer(ALL_NODES, optional=True)
         self._check_soon = controller.every(
             CHECK_S, self._check_or_resign, at_start=True, pause_s=FAST_CHECK_S

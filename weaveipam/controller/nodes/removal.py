@@ -1,21 +1,22 @@
 """
 Decides which daemons to remove because their Kubernetes Nodes were deleted, or now run a new daemon.
 
-A daemon is removed only if all of the following hold:
+Removing a daemon lets other daemons reuse its addresses, which is only safe if its pods are gone. To know
+that, the controller stores a *binding* for each daemon identity (`NAME#INCARNATION`): the UID of the Node on
+which it runs. A daemon is removed only if all of the following hold:
 
-- A *binding* records the Node object on which the daemon's identity runs, and that object is deleted or
-  tainted as out of service. Bindings use UIDs, because a new Node can have the name of a deleted one. Such a
-  Node may also be the same host that has registered again, so the removal waits until a daemon runs on it.
+- Its bound Node is deleted or tainted as out of service. If a new Node has the same name, it may be the same
+  host that has registered again, so the removal waits until a daemon runs on it.
 - The daemon has been unreachable for the whole grace period.
-- At most one running daemon is a *stray*, without a Node object, and not all running daemons are. Otherwise
-  this may be the wrong API server, or one that was restored from a backup.
+- The API server can be trusted. A running daemon without a Node object is a *stray*. If there are several
+  strays, or only strays, this may be the wrong API server or one that was restored from a backup.
 
 A Node can also run a new identity, because its host has lost the daemon's disk. A host runs only one daemon,
 so the earlier identity is permanently gone. Its pods may still be running, though, so the caller removes it
 only when no pod uses its addresses.
 
 The members then decide on the removal, as if an operator had run `weaveipam peer remove`. If the remaining
-electors are no quorum, the members also need the list of remaining daemons that `survivors` builds.
+electors do not form a quorum, the members also need the list of remaining daemons that `survivors` builds.
 
 This module performs no I/O.
 """
@@ -107,7 +108,12 @@ Bindings = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RemovalPlan:
-    """The controller's next steps, in the order of the fields, and the state of unreachable daemons."""
+    """
+    The controller's next steps, and a classification of the unreachable daemons.
+
+    The caller applies the fields from `bindings` to `events`, in that order. Most of the others determine the
+    advice for operators.
+    """
 
     bindings: Bindings
     """The updated bindings, which must be stored before the other steps."""
@@ -130,9 +136,7 @@ class RemovalPlan:
     running: frozenset[str] = frozenset()
     """The names of the Nodes whose hosts are known to be running."""
     unknown: tuple[str, ...] = ()
-    """
-    The unreachable identities that were never bound, and have no Node of their name that lacks a daemon.
-    """
+    """The unreachable identities that have no binding, and cannot be matched to a Node by name either."""
     outside: tuple[str, ...] = ()
     """The unreachable identities that are declared to run outside this Kubernetes cluster."""
     is_steady: bool = False
@@ -229,11 +233,11 @@ class RemovalPlanner:
 
     def _backdated_start_times(self, members: Collection[MemberInfo], now: float) -> dict[str, float]:
         """
-        Returns backdated starts of the grace periods, for a quorum that was lost before this leader began.
+        Returns start times for the grace periods that include how long each member has already been dead.
 
-        The other controller replicas were probably lost together with the electors, and Kubernetes needs
-        about a minute to start this one. No new node can join in the meantime, so that time counts towards
-        the grace period.
+        This is used if the quorum was lost before this leader started. The other controller replicas were
+        probably lost together with the electors, and Kubernetes needs about a minute to start this one. No
+        new node can join in the meantime, so waiting for another full grace period would prolong the outage.
         """
         dead = (member for member in members if member.state == "dead")
         return {member.identity: now - min(member.in_state_s, self.grace_s) for member in dead}

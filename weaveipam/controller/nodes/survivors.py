@@ -1,17 +1,21 @@
 """
 Lists the daemons that remain after quorum loss, as an operator would for `peer remove --survivors`.
 
+If half or more of the electors (voting members) are permanently lost, the others cannot form a quorum to
+remove them. The removal can then only proceed with the consent of every remaining daemon, so it needs a
+complete list of these *survivors*.
+
 The lost electors may have admitted a member that no survivor knows. If the list omits that member, other
-daemons take over its addresses. Such a member runs either on a Node or on a host outside Kubernetes, so the
-list is complete only if all of the following hold:
+daemons take over addresses that it is still using. Such a member runs either on a Node or on a host outside
+Kubernetes, so the list is complete only if all of the following hold:
 
 - A daemon responds on every Node that may have one. That includes new Nodes, whose daemons respond even
   before they are admitted. It does not matter whether a Node is Ready, because its pods may run regardless.
 - Every known identity either responds or is being removed.
 - There is no sign of a member on a host outside Kubernetes.
 
-A daemon that responds is a survivor even if its Node was deleted. The members wait for a promise from every
-survivor, so an extra name only delays the decision.
+A daemon that responds is a survivor even if its Node was deleted. An extra name is harmless, because it only
+makes the removal wait for that daemon too.
 
 This module performs no I/O.
 """

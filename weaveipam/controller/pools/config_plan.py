@@ -2,12 +2,13 @@
 Plans how to apply a configuration change to one pool, using a three-way merge like `kubectl apply`.
 
 The merge compares the last applied configuration (`old`) with the new one (`new`), and applies only the
-differences to the pool in the cluster (`present`). A setting that is equal in both configurations keeps the
-value that it has in the cluster. The ranges, `exclude` and `reserve` are merged as sets.
+differences to the pool in the cluster (`live`). A setting that is equal in both configurations keeps the
+value that it has in the cluster. The ranges, `exclude` and `reserve` are merged as sets. Each version of the
+pool is a *table*, a dictionary with the keys of a `[[pool]]` table in the configuration file.
 
-A range that is removed from the configuration *drains*: it stays in the pool, fully reserved, until none of
-its addresses are in use. It drains even if a user has resized it, just as kubectl removes an entry that a
-user has edited. This module performs no I/O.
+A range cannot be removed while pods use its addresses. It therefore *drains* first: it stays in the pool, but
+is added to `reserve` so that no new pod gets an address from it. A range drains even if a user has resized
+it, just as kubectl removes an entry that a user has edited. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +25,11 @@ _SETS = ("exclude", "reserve")
 _INHERITED = ("gateway", "dns", "routes", "vlan")
 """The settings that a range keeps when it is resized."""
 _CANNOT_DRAIN = ("per_node", "limit", "kind")
-"""Settings that prevent draining, because a reserved range would keep clients from the other ranges."""
+"""
+Settings with which a pool cannot drain, because clients would not move on from a reserved range.
+
+Ranges are removed from such a pool in one step.
+"""
 
 
 class Drain(NamedTuple):

@@ -1,9 +1,12 @@
 """
 Edits the ranges of derived pools, whose source of truth is the NetworkAttachmentDefinitions (NADs).
 
-The controller in `secondary_networks` decides which addresses such a pool gains and loses, and uses these
-functions to compute the pool's new ranges. A *table* is a dictionary with a pool's settings, and each *entry*
-in its `ranges` describes one range. This module performs no I/O.
+A Multus NAD specifies its own address ranges, so the controller in `secondary_networks` creates a *derived*
+pool to match, and grows or shrinks it as the NADs change. These functions compute the pool's new ranges,
+while preserving the settings that an operator has added.
+
+A *table* is a dictionary with a pool's settings, and each *entry* in its `ranges` describes one range. *Link
+settings* describe the subnet to pods: the gateway, DNS, routes and VLAN. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -33,8 +36,8 @@ _UNRESTRICTIVE_SETTINGS = frozenset(
 """
 Settings that do not restrict who can use a pool.
 
-A pool with any other setting must not shrink, because that setting would be bypassed if a NAD got the
-addresses again.
+A pool with any other setting must not shrink. If a NAD needed the removed addresses again, they could end up
+in a new pool that lacks the restriction.
 """
 _LINK_SETTINGS = ("gateway", "dns", "routes", "vlan")
 _ADDRESS_LISTS = ("exclude", "reserve")

@@ -1,9 +1,11 @@
 """
-Plans the edit of a WeavePool, so that a removed range drains as it does after a configuration change.
+Plans how to apply a WeavePool edit that removes a range whose addresses may still be in use.
 
-A *draining* range stays in the pool until it is unused, although the spec no longer contains it.
-`config_plan` computes the steps. `status.draining` lists these ranges, to distinguish them from ranges that
-were added through the CLI. This module performs no I/O.
+Such a range *drains*: it stays in the pool, closed to new allocations, until it is unused. During that time
+the pool has a range that the spec lacks. `status.draining` lists these ranges, so that they are not mistaken
+for ranges that were added through the CLI.
+
+`config_plan` computes the steps, as it does for a configuration change. This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,8 +1,12 @@
 """
-Reconciles WeaveReservations, whose addresses are added to `reserve` in the pools that contain them.
+Reconciles WeaveReservations, which withhold addresses from automatic allocation.
 
-This module computes each pool's *share* of the reserved addresses, and writes the status of the reservations.
-`sync` writes the shares to the pools, and reports back through `Reservations.note_applied`.
+The daemons do not know about WeaveReservations, so the controller adds their addresses to the `reserve`
+setting of the pools that contain them. One reservation can span several pools, and a pool's *share* is the
+part of all reservations that lies within its ranges.
+
+This module computes the shares, and writes the status of the reservations. `sync` writes the shares to the
+pools, and reports back through `Reservations.note_applied`.
 """
 
 from __future__ import annotations

@@ -91,7 +91,7 @@ class NadReconciler:
         self._cluster = cluster
         self._manager = cluster.manager
         self.unserved: list[Unserved] = []
-        """The problems of the last pass, except for those that a working or unused NAD can have."""
+        """The problems of the last pass for `weaveipam check`, without those that may affect no pod."""
 
     async def run(self) -> Result | None:
         """Makes one pass over all NADs. Requests another pass if the result depends on unwatched state."""

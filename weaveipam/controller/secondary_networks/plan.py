@@ -6,6 +6,10 @@ no pool yet are added to a *derived* pool, which the controller maintains. That 
 addresses that the NAD can assign, because the rest of the subnet often belongs to hosts or to a LoadBalancer
 pool.
 
+A cluster may be migrating from the whereabouts IPAM plugin. `weaveipam import whereabouts` copies its
+allocations into an *imported* pool. Until then its NADs are *foreign*: their addresses may be in use, and
+must not be added to any pool.
+
 This module performs no I/O.
 """
 
@@ -43,7 +47,7 @@ from weaveipam.kube.pod_addresses import PodAddress
 
 OTHER_VLAN = "If this is another VLAN, give it an address space of its own with ipam.network"
 NOT_IMPORTED = "NotImported"
-"""The reason for a whereabouts NAD that awaits its import. That is normal, so no event is recorded for it."""
+"""The event reason for a whereabouts NAD that is not imported yet. Such events are never recorded."""
 _NAME_CHARACTERS_MAX = 55
 """The maximum length of a pool name before a hash is appended, so that it stays within 63 characters."""
 
@@ -66,7 +70,7 @@ class Planner:
         self._layout = layout
         self._imports = NetworkIndex()
         """
-        The subnets of imported pools, where all addresses that whereabouts used are reserved or allocated.
+        The subnets of imported pools. They are safe to use, because the import recorded all used addresses.
         """
         for name, pool in layout.pools.items():
             if is_derived(pool) and not pool.get("disabled"):

@@ -58,11 +58,15 @@ class _Unused(NamedTuple):
 
     addresses: AddressSet
     gateways: Sequence[Allocation]
-    """The allocations with which daemons protect the gateways of CNI networks, which are released first."""
+    """The allocations that keep pods from getting gateway addresses. They are released before the removal."""
 
 
 class SurplusCollector:
-    """Removes surplus that was unused in two successive runs. The caller pauses `GRACE_S` between runs."""
+    """
+    Removes the surplus addresses that were unused in two successive runs.
+
+    The caller pauses for `GRACE_S` between runs, which provides the grace period.
+    """
 
     def __init__(self, cluster: ClusterAccess, *, has_whereabouts: bool) -> None:
         self._has_whereabouts = has_whereabouts
@@ -115,7 +119,11 @@ class SurplusCollector:
         return surplus
 
     def _keep_one_address(self, pool: Table, surplus: AddressSet) -> AddressSet:
-        """Returns the surplus, minus one usable address if the pool must stay and would have none left."""
+        """
+        Returns the surplus, minus one usable address if the pool would otherwise have none left.
+
+        This applies only to a pool that must not be deleted, because it has settings that would be lost.
+        """
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)

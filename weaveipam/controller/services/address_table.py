@@ -1,12 +1,18 @@
 """
 Tracks which Services use each address, and keeps the free lists of all ServiceGroups and pools up to date.
 
-A Service *uses* an address that is in its status or that has been *offered* to it. An offer reserves the
-address between the moment when the controller chooses it and the write to the status. Services with the same
-*sharing key* can use one address together. The table also mirrors the allocations in the daemons, so that it
-can report those that no Service uses. Changes wake the Services that wait for them (see `topics`).
+The controller chooses addresses from these free lists, so the table must know every reason why an address is
+not free. An address can be:
 
-This module performs no I/O.
+- *used*: it is in a Service's status, or has been *offered* to the Service. An offer protects the address
+  between the moment when the controller chooses it and the write to the status.
+- *allocated* in the daemons. If no Service uses such an address, the table reports it for release.
+- *requested* by a Service, or *remembered* for a Service that had it before a restore from a backup.
+- *blocked*, because the daemons have refused to allocate it.
+- the address of a node, a gateway or the API server.
+
+Services with the same *sharing key* can use one address together. Changes wake the Services that wait for
+them (see `topics`). This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -100,9 +106,10 @@ class AddressTable:
         """The node addresses that a Service gets only if it requests them explicitly."""
         self.requested, self.remembered = Interests(), Interests()
         """
-        Indexes of `Service.requested` and `Service.remembered`.
+        The Services that request each address, and those that had it before they were restored.
 
-        They are filled before the first reconciliation, so the order of the Services does not matter.
+        Both indexes are filled before the first reconciliation, so that a Service which is reconciled early
+        cannot take an address that a later one needs.
         """
         self._wake = wake
         self._on_unused = unused
@@ -205,7 +212,12 @@ class AddressTable:
         self._protect_nodes()
 
     def _protect_nodes(self) -> None:
-        """Excludes node addresses from automatic assignment, unless a source has no others in that family."""
+        """
+        Excludes the nodes' own addresses from automatic assignment.
+
+        The exception is a source whose addresses of one family all belong to nodes, because it is evidently
+        meant to assign them.
+        """
         ranges: dict[tuple[AddressSource, Family], list[Range]] = {}
         for source, subrange in self._subranges:
             ranges.setdefault((source, subrange.family), []).extend(subrange.ranges)

@@ -2,9 +2,15 @@
 Keeps the daemons' allocations in sync with the addresses of Services.
 
 The reconciler calls `ServiceAllocator.allocate` before it writes a new address to a status. Background tasks
-release the addresses that no Service uses, periodically reload all allocations, and add the ranges of
-ServiceGroups to the cluster's pools. While the daemon that owns an address is down, the address is entered
-into the ledger instead (see `ledger`).
+release the addresses that no Service uses, periodically reload all allocations (a *resync*), and add the
+ranges of ServiceGroups to the cluster's pools.
+
+An address cannot be allocated while the daemon that owns it is down. The allocator then records it in a
+ConfigMap, the *ledger*, instead (see `ledger`). No daemon rejects a duplicate in that case, so the allocator
+first closes the *fence*, which makes any pending write of an earlier leader fail (see `fencing`).
+
+An address is *blocked* if the daemons report that another client has it. Services skip blocked addresses
+until the next retry.
 """
 
 from __future__ import annotations
@@ -95,7 +101,8 @@ class ServiceAllocator:
     async def begin(self, fence: Fence) -> None:
         """Prepares for the first allocation, and must be called before it. Raises as `Fence.close` does."""
         self._fence = fence
-        # No daemon knows these addresses, so none would reject an earlier leader's choice of one.
+        # No daemon has allocated the addresses in the ledger, so none would have stopped an earlier leader
+        # from assigning one of them again.
         if self._ledger.unrecorded:
             await fence.close()
 
@@ -148,7 +155,7 @@ class ServiceAllocator:
         self.table.note_allocation(ip, key)
 
     async def _use_ledger(self, ip: AddressRange) -> bool:
-        """Enters an address into the ledger until its owner returns. Returns False if that is unsafe."""
+        """Records an address in the ledger while its owner is down. Returns False if that is not possible."""
         assert self._fence is not None, "`begin` comes first"
         if ip not in self._ledger.unrecorded and not await self._ledger.is_exclusive(ip):
             return False

@@ -1,10 +1,15 @@
 """
 Decides which addresses a Service should have.
 
-`decide` takes a Service and the `ClusterState`, and returns a `ServicePlan` for the reconciler to apply.
-Addresses come from a *source*, which is a pool or a PureLB ServiceGroup (a *group*). If a group has a
-*manager*, which is an external IPAM such as NetBox, the plan contains a request to that IPAM instead of a new
-address. `shared_addresses` explains sharing keys, and `address_table` explains offers.
+`decide` takes a Service and the `ClusterState`, and returns a `ServicePlan` for the reconciler to apply. A
+Service keeps its current addresses unless its request has changed. Otherwise it gets the addresses that it
+specifies, or one free address for each of its IP families. The terms used here are:
+
+- *source*: a pool or a PureLB ServiceGroup (a *group*) that supplies addresses. If a group is backed by an
+  external IPAM such as NetBox, the plan contains a request to that IPAM instead of a new address.
+- *sharing key*: an annotation that lets several Services use one address (see `shared_addresses`).
+- *offer*: an address that has been chosen for a Service, but is not in its status yet.
+- *topic*: a change that a Service can wait for, such as an address becoming free (see `topics`).
 
 This module performs no I/O and modifies no state.
 """
@@ -89,7 +94,8 @@ class ServicePlan:
             self.external_request = None
         else:
             self.wait = error.event
-        # An IPAM that merely lacks the optional second family must not be asked again every few seconds.
+        # A dual-stack Service whose external IPAM has no address of the optional second family is not
+        # retried, unless the IPAM was unavailable. Otherwise it would send a request every few seconds.
         if not self.is_optional or error.event.reason == "ManagerFailed":
             self.topics += error.topics
 

@@ -1,9 +1,13 @@
 """
 Allocates and releases the addresses of ServiceGroups that are backed by an external IPAM.
 
-The IPAM is NetBox or a gRPC server. It gets one request at a time. Other Services wait in the work queue in
+The IPAM is NetBox or a gRPC server, and gets one request at a time. Other Services wait in the work queue in
 the meantime, so an IPAM that hangs occupies at most one worker. Releases are collected in a backlog and sent
 in the background.
+
+NetBox can list the addresses that it has assigned, so a periodic comparison finds any that have leaked. A
+gRPC server cannot, so its Services get a finalizer that delays their deletion until the release has
+succeeded.
 """
 
 from __future__ import annotations

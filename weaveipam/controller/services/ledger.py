@@ -1,12 +1,16 @@
 """
 Lets the controller assign an address to a Service while the daemon that owns the address is down.
 
-The address is written to the *ledger*, a ConfigMap that daemons check before they serve any other client from
-a pool for Services. Each daemon promises to do so by writing a *pledge* with the ranges of those pools. An
-address is *exclusive* to the controller if every daemon has pledged it and its pool is not shared with other
-clients. Only exclusive addresses are entered, and they stay *unrecorded* until a daemon allocates them.
+Normally the owner allocates a Service's address, which keeps pods and other clients from getting it. While
+the owner is down, the controller records the address in a ConfigMap called the *ledger* instead, until a
+daemon can allocate it.
 
-`weaveipam.kube.service_ledger` defines the format, and `docs/design/safety.md` explains why this is safe.
+This is only safe if the owner cannot have allocated the address to another client. Each daemon therefore
+publishes a *pledge* in the ledger: a list of Service ranges from which it will not serve other clients
+without first marking the pool as *shared* there. An address is *exclusive* to the controller if it is in
+every daemon's pledge and its pool is not shared. Only exclusive addresses are added to the ledger.
+
+`weaveipam.kube.service_ledger` defines the format, and `docs/design/safety.md` has the full argument.
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ class ServiceLedger:
         self._informer = controller.informer(source, optional=True)
         self._write_lock = asyncio.Lock()
         self._required: Collection[str] = ()
-        """The keys of the required pledges: one for each member and address owner, as last read."""
+        """The ledger keys of the pledges that must exist: one for each member and each owner of addresses."""
         self._required_at = -math.inf
         self._unknown: set[str] = set()
         """The pledge keys that belonged to no known identity at the last call of `forget_members`."""
@@ -59,7 +63,7 @@ class ServiceLedger:
 
     @property
     def unrecorded(self) -> list[AddressRange]:
-        """The addresses that Services use although no daemon has allocated them."""
+        """The addresses in the ledger, which Services use although no daemon has allocated them yet."""
         return [*map(AddressRange.of, Ledger.of(self._config_map).unrecorded)]
 
     def exclusive(self) -> AddressSet:
@@ -74,7 +78,7 @@ class ServiceLedger:
             return {}
         shared = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
         pledged = reduce(common, (address_set(text.split()) for text in pledges))
-        # A pledge can be outdated, and daemons withhold only the pools for Services from other clients.
+        # A pledge can be outdated, so it counts only for the pools that are still configured for Services.
         pledged = common(pledged, addresses_in(filter(_holds_services, self._tables())))
         return without(pledged, joined(addresses_in(shared), self._manager.pools.held(DEFAULT_NETWORK)))
 
@@ -84,7 +88,11 @@ class ServiceLedger:
         return self._covers(ip)
 
     async def add(self, ip: AddressRange) -> bool:
-        """Enters an address as unrecorded. Returns False instead if another client might get the address."""
+        """
+        Adds an address to the ledger, and returns whether it is now listed there.
+
+        The result is False if the address is not exclusive, or if the ledger is full.
+        """
         async with self._write_lock:
             await self._read_members()
             texts = Ledger.of(self._config_map).unrecorded
@@ -92,7 +100,8 @@ class ServiceLedger:
                 return True
             if not self._covers(ip):
                 return False
-            # No `await` since the check, and the patch fails if a daemon has shared the pool meanwhile.
+            # If a daemon has marked the pool as shared since the check above, this patch fails with a
+            # conflict.
             await self._informer.patch(
                 self._config_map, {"data": {UNRECORDED: " ".join([*texts, ip.address])}}
             )
@@ -113,7 +122,12 @@ class ServiceLedger:
                 await self._informer.patch(item, {"data": {UNRECORDED: " ".join(remaining) or None}})
 
     async def forget_members(self) -> None:
-        """Removes the pledges of identities that were unknown in both this call and the previous one."""
+        """
+        Removes the pledges of former members, and the range lists that no pledge refers to any more.
+
+        A pledge is removed only if its daemon was already unknown at the previous call, because the member
+        list may not include a new daemon yet.
+        """
         async with self._write_lock:
             if not (data := Ledger.of(self._config_map).data):
                 return

@@ -90,7 +90,12 @@ def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
 
 
 def _served_request(service: Service, plan: ServicePlan) -> str:
-    """Returns the request digest to store. A waiting Service keeps the old one, so it is planned again."""
+    """
+    Returns the digest of the request that the Service's addresses were chosen for.
+
+    If the new request cannot be fulfilled yet, this is the old digest, so that the request still counts as
+    changed at the next reconciliation.
+    """
     return service.served_request if plan.wait else service.request
 
 

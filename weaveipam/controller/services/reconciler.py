@@ -10,8 +10,8 @@ keep that safe:
   which the next leader offers again or releases, and never an address in use that looks free.
 - Each patch carries the Service's resourceVersion, so a plan for an outdated Service is never written.
 
-A *group* is a PureLB ServiceGroup, and its *manager*, if it has one, is the external IPAM (NetBox or a gRPC
-server) that supplies its addresses.
+A *group* is a PureLB ServiceGroup. Some groups get their addresses from an external IPAM (NetBox or a gRPC
+server). These addresses are *managed*, and are listed on the Service so that any leader can release them.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class ServiceReconciler:
         self._table.note(key, latest, offers)
 
     def deleted(self, item: Object) -> None:
-        """Forgets a deleted Service, and schedules the release of its addresses at their managers."""
+        """Forgets a deleted Service, and schedules the release of its addresses in external IPAMs."""
         self._repairs.forget(key_of(item))
         self._restored_at.pop(key_of(item), None)
         for name in Service(item).managed:
@@ -246,7 +246,7 @@ class ServiceReconciler:
             await self._warn_of_sharing_conflicts(service, plan)
         retry_s = await self._allocate_existing(service, plan)
         if plan.external_request and not plan.wait:
-            return _result(plan, 0)  # a dual-stack Service may need a second request to its manager
+            return _result(plan, 0)  # a dual-stack Service may need a second request to its IPAM
         delays_s = [delay_s for delay_s in (retry_s, verdict.after_s) if delay_s]
         if any(note.reason == DRAINING for note in plan.notes):
             delays_s.append(REPEAT_S)  # events expire, so the warning is repeated
@@ -317,7 +317,11 @@ class ServiceReconciler:
     async def _request_from_manager(
         self, service: Service, plan: ServicePlan, offers: Sequence[AddressRange]
     ) -> Service:
-        """Adds addresses from the group's manager to the plan. Raises as `ExternalGroup.allocate` does."""
+        """
+        Adds addresses from the group's external IPAM to the plan, and returns the updated Service.
+
+        Raises the same errors as `ExternalGroup.allocate`.
+        """
         assert plan.external_request is not None, "the caller has checked it"
         source, wanted = plan.external_request
         external = self._externals[source.name]
@@ -373,7 +377,9 @@ class ServiceReconciler:
     def _release_unused_at_managers(
         self, service: Service, plan: ServicePlan
     ) -> dict[str, Sequence[AddressRange]]:
-        """Schedules the release of unused addresses. Returns those that each manager still holds."""
+        """
+        Schedules the release of unused external addresses, and returns what must stay recorded, by group.
+        """
         managed: dict[str, Sequence[AddressRange]] = {}
         marks = service.managed
         for ip, source in plan.addresses.items():
@@ -394,7 +400,7 @@ class ServiceReconciler:
                 # Only addresses that were in the status are released by name.
                 external.release_later(service.key)
             elif service.key not in external.cleared:
-                # This manager cannot list its addresses, so our record must stay until the release succeeds.
+                # This IPAM cannot list its addresses, so our record must stay until the release succeeds.
                 plan.topics += external.release_later(service.key, set(marked) - set(used))
                 managed[name] = marked
                 if external.outage:
@@ -404,8 +410,8 @@ class ServiceReconciler:
     async def _record_managers(
         self, service: Service, managed: Mapping[str, Sequence[AddressRange]]
     ) -> Service:
-        """Records on the Service which managers may hold addresses for it. Returns the updated Service."""
-        # A leak at a manager that cannot list its addresses is never found, so deletion must wait for it.
+        """Records on the Service which external IPAMs may hold its addresses. Returns the updated Service."""
+        # If an IPAM cannot list its addresses, a leak would never be found, so the Service needs a finalizer.
         externals = self._externals
         finalizer = any(
             not externals[name].can_list if name in externals else service.has_finalizer for name in managed
@@ -476,6 +482,10 @@ def _result(plan: ServicePlan, after_s: float | None = None) -> Result:
 
 
 def _is_overtaken(service: Service) -> bool:
-    """Returns whether a Service that we no longer serve still has our condition that it awaits an address."""
+    """
+    Returns whether a Service that we no longer serve still has our "waiting for an address" condition.
+
+    This happens if the Service was left to another controller before we could assign an address.
+    """
     waits = patches.has_condition(service) and not patches.was_assigned(service)
     return service.is_load_balancer and waits and not (service.is_marked or service.has_finalizer)

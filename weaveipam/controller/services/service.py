@@ -2,8 +2,12 @@
 Reads from a Service object which addresses it requests, and which it has.
 
 A Service requests addresses through our own annotations, or through those of PureLB, MetalLB, Cilium or
-kube-vip. The controller records each assignment in status conditions, which users cannot write, and copies it
-to annotations. `reduce_service` discards all other fields, so that the informer's cache stays small.
+kube-vip. It can specify addresses, pools, or a PureLB ServiceGroup (a *group*). Addresses that a group got
+from an external IPAM, such as NetBox, are called *managed*.
+
+The controller records each assignment in status conditions (the *records*), which users cannot write, and
+copies it to annotations. `reduce_service` discards all other fields, so that the informer's cache stays
+small.
 """
 
 from __future__ import annotations
@@ -259,7 +263,12 @@ class Service:
 
     @property
     def _may_hold(self) -> bool:
-        """Whether addresses are held for the Service. One that a pool has rejected must not block any."""
+        """
+        Whether the addresses that the Service requests are withheld from other Services.
+
+        They are not if the Service was denied access to a group or pool, because it could otherwise block
+        addresses that it may not use.
+        """
         return (
             self.is_load_balancer
             and condition_of(self.item, service_status.ASSIGNED).get("reason") not in DENIED

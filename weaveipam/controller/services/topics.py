@@ -17,7 +17,11 @@ CATALOG = Topic("catalog")
 NODES = Topic("nodes")
 """Woken when the addresses of the ready nodes change."""
 RETRY = Topic("retry")
-"""Woken every few seconds. The first Service that waits for each `in_turn` topic is woken with it."""
+"""
+Woken every few seconds, for obstacles whose end triggers no other topic.
+
+As a safety net, each `in_turn` topic is woken at the same time, which retries its first waiting Service.
+"""
 
 
 def free(source: AddressSource, family: Family, subrange: Subrange | None = None) -> Topic:

@@ -41,7 +41,7 @@ _PATTERNS = (
 _README = b"`make generate` copies these files from `deploy/` and `values.yaml`. Change them there.\n"
 
 
-def wanted() -> dict[Path, bytes]:
+def expected_files() -> dict[Path, bytes]:
     """Returns the expected content of each file in the chart's `manifests/` directory, by path."""
     sources = [file for pattern in _PATTERNS for file in DEPLOY.glob(pattern)]
     # Templates cannot read values.yaml itself.
@@ -55,7 +55,7 @@ def wanted() -> dict[Path, bytes]:
 
 def main(*, check: bool) -> str | None:
     """Writes or checks the copies. Returns an error message, or None."""
-    contents = wanted()
+    contents = expected_files()
     present = {file: file.read_bytes() for file in COPIES.rglob("*") if file.is_file()}
     stale = sorted(file for file in contents | present if contents.get(file) != present.get(file))
     if check:

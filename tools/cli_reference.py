@@ -47,7 +47,7 @@ def to_markdown(text: str) -> str:
     return "`".join(parts)
 
 
-def paragraphs(context: click.Context) -> list[str]:
+def description_paragraphs(context: click.Context) -> list[str]:
     """Returns the paragraphs of a command's description. The first is its summary."""
     return [to_markdown(text) for text in inspect.cleandoc(context.command.help or "").split("\n\n")]
 
@@ -76,7 +76,7 @@ def options_of(context: click.Context) -> Options:
     return options
 
 
-def table(heading: str, rows: Iterable[tuple[str, str]]) -> str:
+def format_table(heading: str, rows: Iterable[tuple[str, str]]) -> str:
     """Returns a Markdown table of names and their descriptions."""
     lines = [f"| {heading} | Description |", "| --- | --- |"]
     for row in rows:
@@ -85,9 +85,9 @@ def table(heading: str, rows: Iterable[tuple[str, str]]) -> str:
     return "\n".join(lines)
 
 
-def option_table(options: Options) -> str:
+def format_options(options: Options) -> str:
     """Returns a Markdown table of options."""
-    return table("Option", ((f"`{flags}`", description) for flags, description in options.items()))
+    return format_table("Option", ((f"`{flags}`", description) for flags, description in options.items()))
 
 
 def command_section(context: click.Context, global_options: Options) -> Iterator[str]:
@@ -95,13 +95,13 @@ def command_section(context: click.Context, global_options: Options) -> Iterator
     usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)]).rstrip()
     yield f"### {context.command_path}"
     yield f"```text\n{usage}\n```"
-    yield from paragraphs(context)
+    yield from description_paragraphs(context)
 
     options = options_of(context)
     if missing := [f"`{flags.split()[0]}`" for flags in global_options if flags not in options]:
         yield f"These global options do not apply: {', '.join(missing)}."
     if own := {flags: text for flags, text in options.items() if global_options.get(flags) != text}:
-        yield option_table(own)
+        yield format_options(own)
 
     examples = (context.command.epilog or "").partition("Examples:\n")[2]
     if examples:
@@ -113,15 +113,17 @@ def reference() -> Iterator[str]:
     root = click.Context(program, info_name="weaveipam")
     global_options = options_of(root)
     yield "## Global options"
-    yield option_table(global_options)
+    yield format_options(global_options)
 
     commands = [*subcommands(root)]
     index = []
     for context in commands:
         name = context.command_path.removeprefix("weaveipam ")
-        index.append((f"[`{name}`](#{context.command_path.replace(' ', '-')})", paragraphs(context)[0]))
+        index.append(
+            (f"[`{name}`](#{context.command_path.replace(' ', '-')})", description_paragraphs(context)[0])
+        )
     yield "## All commands"
-    yield table("Command", index)
+    yield format_table("Command", index)
 
     for context in commands:
         yield from command_section(context, global_options)
@@ -133,12 +135,12 @@ def main(page: Path, *, check: bool) -> str | None:
     handwritten, marker, _ = current.partition(MARKER)
     if not marker:
         return f"{page} has no place for the generated reference. Add this line: {MARKER.strip()}"
-    wanted = handwritten + marker + "".join(f"\n{block}\n" for block in reference())
-    if wanted == current:
+    generated = handwritten + marker + "".join(f"\n{block}\n" for block in reference())
+    if generated == current:
         return None
     if check:
         return f"{page} is out of date. Run `make generate`"
-    page.write_text(wanted)
+    page.write_text(generated)
     return None
 
 

@@ -155,11 +155,11 @@ def main(*, check: bool) -> str | None:
     }
     stale = []
     for name, lines in parts.items():
-        present = (ROOT / name).read_text()
-        if (wanted := with_lines(present, lines)) != present:
+        current = (ROOT / name).read_text()
+        if (generated := with_lines(current, lines)) != current:
             stale.append(name)
             if not check:
-                (ROOT / name).write_text(wanted)
+                (ROOT / name).write_text(generated)
     return f"out of date: {', '.join(stale)}. Run `make generate`" if check and stale else None
 
 

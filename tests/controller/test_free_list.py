@@ -60,7 +60,7 @@ def test_a_place_with_two_holders_is_free_after_both() -> None:
 
 def test_kept_addresses_are_never_next() -> None:
     """Kept addresses are never chosen as the next address, but belong to the pool and can be held."""
-    free_list = FreeList([span("1-3")], kept=[one(1)])
+    free_list = FreeList([span("1-3")], reserved=[one(1)])
 
     assert (3, 2, True, False) == (
         free_list.total,

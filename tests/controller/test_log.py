@@ -25,7 +25,7 @@ def test_a_finding_is_as_loud_as_it_matters() -> None:
     """Findings that need an operator are warnings."""
     said: list[Report] = []
     log = Log(said.append)
-    log.found(Event("RemovalWaits", "for b"))
-    log.found(Event("NodeRemoved", "b", is_warning=False))
+    log.event(Event("RemovalWaits", "for b"))
+    log.event(Event("NodeRemoved", "b", is_warning=False))
 
     assert [Level.WARNING, Level.INFO] == [report.level for report in said]

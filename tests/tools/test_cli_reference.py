@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 import pytest
 
-from tools.cli_reference import MARKER, PAGE, main, subcommands, table, to_markdown
+from tools.cli_reference import MARKER, PAGE, format_table, main, subcommands, to_markdown
 from weaveipam.cli.program import program
 
 pytestmark = pytest.mark.sources
@@ -60,4 +60,4 @@ def test_a_page_without_the_marker_is_left_alone(tmp_path: Path) -> None:
 def test_help_texts_are_not_interpreted_as_markdown() -> None:
     """Special characters are escaped outside code spans, and pipes everywhere in a table."""
     assert to_markdown("db-* or\n  <none>, `a*`") == r"db-\* or \<none>, `a*`"
-    assert table("option", [("`--family 4|6`", "a|b")]).endswith(r"| `--family 4\|6` | a\|b |")
+    assert format_table("option", [("`--family 4|6`", "a|b")]).endswith(r"| `--family 4\|6` | a\|b |")

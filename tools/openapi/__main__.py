@@ -78,19 +78,19 @@ def error_response(status: int) -> Schema:
 
 def body_schemas(body: Body) -> dict[str, Schema]:
     """Returns the schemas of a request body and of its nested objects, by name."""
-    found: dict[str, Schema] = {}
+    schemas: dict[str, Schema] = {}
     properties = {}
     for key, field in body.form.items():
         schema, description = field.schema, field.description
         if inner := schema.get("$ref"):
-            found, schema = found | body_schemas(inner), ref(inner.name)
+            schemas, schema = schemas | body_schemas(inner), ref(inner.name)
         if key in body.exclusions:
             others = ", ".join(f"`{other}`" for other in body.exclusions[key])
             description += f" Cannot be combined with {others}."
         properties[key] = {"description": description, **(schema if field.missing else nullable(schema))}
     required = [key for key, field in body.form.items() if field.missing]
     own = {"type": "object", "required": required, "properties": properties, "additionalProperties": False}
-    return found | {body.name: own}
+    return schemas | {body.name: own}
 
 
 def parameter(name: str, field: Field, location: str) -> Schema:
@@ -111,7 +111,7 @@ def operation_object(name: str, tag: str, operation: Operation) -> Schema:
     media = "text/plain" if operation.response is str else "application/json"
     schema = schema_of(operation.response)
     statuses = sorted({400, 401, 403, 500, 503, *operation.refusals, *([413] if operation.body else [])})
-    found: Schema = {
+    fields: Schema = {
         "operationId": name,
         "tags": [tag],
         "summary": summary.removesuffix("."),
@@ -128,12 +128,12 @@ def operation_object(name: str, tag: str, operation: Operation) -> Schema:
         "x-internal": operation.is_internal,
     }
     if operation.is_public:
-        found["security"] = [{"token": []}, {}]
-        found["description"] = f"{details} With `--http-public`, no token is required.".strip()
+        fields["security"] = [{"token": []}, {}]
+        fields["description"] = f"{details} With `--http-public`, no token is required.".strip()
     if body := operation.body:
         content = {"application/json": {"schema": ref(body.name)}}
-        found["requestBody"] = {"required": not body.is_optional, "content": content}
-    return {key: value for key, value in found.items() if value}
+        fields["requestBody"] = {"required": not body.is_optional, "content": content}
+    return {key: value for key, value in fields.items() if value}
 
 
 def document() -> Schema:

@@ -72,20 +72,20 @@ def _object(description: str, properties: Schema, *required: str, is_request: bo
 def schemas() -> dict[str, Schema]:
     """Returns the schemas for pool settings in requests and responses, by name."""
     docs = tomllib.loads((Path(__file__).parents[1] / "pool_settings.toml").read_text())
-    found = {}
+    by_schema_name = {}
     for is_request, suffix in ((False, ""), (True, "Settings")):
         dns = _properties(DNS_SETTINGS, docs["dns"], is_request=is_request)
         range_settings = _properties(RANGE_SETTINGS, docs, is_request=is_request)
         range_settings["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
         route: Schema = {**ROUTE}["properties"]  # type: ignore[assignment] # a schema
-        found[f"Dns{suffix}"] = _object(
+        by_schema_name[f"Dns{suffix}"] = _object(
             "DNS settings, returned with each address.", dns, is_request=is_request
         )
-        found[f"Range{suffix}"] = _object(
+        by_schema_name[f"Range{suffix}"] = _object(
             "A range with its own settings.", range_settings, "range", is_request=is_request
         )
         route = {**route, "gw": nullable(route["gw"])} if is_request else route
-        found[f"Route{suffix}"] = _object(
+        by_schema_name[f"Route{suffix}"] = _object(
             "A route, returned with each address.", route, "dst", is_request=is_request
         )
     in_response, in_request = (
@@ -104,7 +104,7 @@ def schemas() -> dict[str, Schema]:
         "selector": {"description": "Selects the parent pool by its labels.", **nullable(TEXT)},
     }
     new = _object("The settings of a new pool.", in_request | sources, "name", "ranges", is_request=True)
-    return found | {
+    return by_schema_name | {
         "PoolDefinition": _object(
             "The settings of a pool, without defaults.", in_response, "name", "ranges", is_request=False
         ),

@@ -81,12 +81,12 @@ def _annotated_schema(hint: Any, mark: responses.Named | responses.Format | resp
 
 def records(*hints: Any) -> dict[str, Schema]:
     """Returns the schemas of all `TypedDict`s that occur in these type annotations, by name."""
-    found: dict[str, Schema] = {}
+    schemas: dict[str, Schema] = {}
     for hint in hints:
         if is_typeddict(hint):
-            found |= {hint.__name__: _record_schema(hint), **records(*hint.__annotations__.values())}
-        found |= records(*get_args(hint))
-    return found
+            schemas |= {hint.__name__: _record_schema(hint), **records(*hint.__annotations__.values())}
+        schemas |= records(*get_args(hint))
+    return schemas
 
 
 def _record_schema(record_type: Any) -> Schema:
@@ -111,14 +111,14 @@ def _descriptions(class_name: str) -> dict[str, str]:
     """
     (definition,) = ast.parse(inspect.getsource(getattr(responses, class_name))).body
     assert isinstance(definition, ast.ClassDef), class_name
-    found: dict[str, str] = {}
+    descriptions: dict[str, str] = {}
     for base in map(ast.unparse, definition.bases):
         if base != "TypedDict":
-            found |= _descriptions(base)
+            descriptions |= _descriptions(base)
     for field, below in pairwise(definition.body):
         if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
-            found[ast.unparse(field.target)] = _format_description(ast.literal_eval(below.value))
-    return found
+            descriptions[ast.unparse(field.target)] = _format_description(ast.literal_eval(below.value))
+    return descriptions
 
 
 def _format_description(docstring: str) -> str:

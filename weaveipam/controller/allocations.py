@@ -116,7 +116,7 @@ class DaemonAllocations:
         """
         self._daemon, self._pools, self._clock = manager.daemon, manager.pools, manager.clock
         self._name = name
-        self._wanted = wanted
+        self._needed_addresses = wanted
         self._one_address_per_key = one_address_per_key
         self._is_complete = False
         """Whether `by_key` includes all allocations made by earlier leaders."""
@@ -136,7 +136,7 @@ class DaemonAllocations:
 
     def has_only(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> bool:
         """Returns whether a key has exactly one allocation, which is for the given address."""
-        return [held.is_at(ip, network) for held in self._allocations_of(key)] == [True]
+        return [existing.is_at(ip, network) for existing in self._allocations_of(key)] == [True]
 
     def unavailable(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
         """Returns the addresses of a network that were recently found to be unavailable."""
@@ -151,22 +151,24 @@ class DaemonAllocations:
         )
         unresponsive = {member.name for member in listing.unanswered}
         self._is_complete |= not unresponsive
-        found: dict[str, list[KeyAllocation]] = {}
+        by_key: dict[str, list[KeyAllocation]] = {}
         for allocation in listing.allocations:
             if allocation.key not in self._changed:  # otherwise the listing may be out of date
-                found.setdefault(allocation.key, []).append(_parse_allocation(allocation))
+                by_key.setdefault(allocation.key, []).append(_parse_allocation(allocation))
         # Keep the cached allocations that are newer than the listing, or whose daemon did not respond.
-        for key, before in self.by_key.items():
-            if known := [held for held in before if key in self._changed or held.node in unresponsive]:
-                found.setdefault(key, []).extend(known)
-        self.by_key = found
+        for key, cached in self.by_key.items():
+            if still_valid := [
+                existing for existing in cached if key in self._changed or existing.node in unresponsive
+            ]:
+                by_key.setdefault(key, []).extend(still_valid)
+        self.by_key = by_key
         return not unresponsive
 
     async def find(self, key: str) -> None:
         """Asks all members for the allocations of one key, and caches any that they report."""
         allocations = (await self._daemon.lookup(key, partial=True, wait=RESPONSE_TIMEOUT_S)).allocations
-        if found := [_parse_allocation(allocation) for allocation in allocations if allocation.key == key]:
-            self.by_key[key] = found
+        if parsed := [_parse_allocation(allocation) for allocation in allocations if allocation.key == key]:
+            self.by_key[key] = parsed
 
     async def allocate(
         self,
@@ -187,11 +189,11 @@ class DaemonAllocations:
             UnavailableError: the address's owner is unreachable, or the address is held for a restore.
             RefusedError: the daemon cannot allocate any address for this key at the moment.
         """
-        if any(held.is_at(ip, network) for held in self._allocations_of(key)):
+        if any(existing.is_at(ip, network) for existing in self._allocations_of(key)):
             return
         labels = {**(labels or {}), MANAGED_BY_LABEL: self._name}
         try:
-            held = _parse_allocation(await self._allocate(key, ip, network, labels, name))
+            allocation = _parse_allocation(await self._allocate(key, ip, network, labels, name))
         except RefusedError as error:
             reason = error.reason
             if reason == Reason.CONFLICT:
@@ -207,7 +209,7 @@ class DaemonAllocations:
             elif reason in {Reason.IN_USE, Reason.EXHAUSTED} or error.cause == Cause.UNUSABLE_ADDRESS:
                 raise TakenError(error.detail) from None
             raise
-        self.by_key[key] = [held, *self._allocations_of(key)]
+        self.by_key[key] = [allocation, *self._allocations_of(key)]
         self._changed.add(key)
 
     async def _allocate(
@@ -253,15 +255,15 @@ class DaemonAllocations:
 
         Raises the same errors as `allocate` and `release`.
         """
-        others = [held for held in self._allocations_of(key) if not held.is_at(ip, network)]
+        others = [existing for existing in self._allocations_of(key) if not existing.is_at(ip, network)]
         if len(others) < len(self._allocations_of(key)):
             # The key already has the address. If the release fails, `has_only` shows that work remains.
             with suppress(RefusedError):
                 await self._release(key, others)
         else:
             with suppress(RefusedError):  # an allocation in another network does not block this one
-                await self._release(key, [held for held in others if held.network != network])
-            await self._release(key, [held for held in others if held.network == network])
+                await self._release(key, [existing for existing in others if existing.network != network])
+            await self._release(key, [existing for existing in others if existing.network == network])
             await self.allocate(key, ip, network=network)
 
     async def release(self, key: str) -> None:
@@ -279,13 +281,15 @@ class DaemonAllocations:
         self.by_key.pop(key, None)
 
     async def _release(self, key: str, allocations: Iterable[KeyAllocation]) -> None:
-        for held in allocations:
+        for existing in allocations:
             try:
-                await self._daemon.release(key, network=held.network, node=held.node, wait=RESPONSE_TIMEOUT_S)
+                await self._daemon.release(
+                    key, network=existing.network, node=existing.node, wait=RESPONSE_TIMEOUT_S
+                )
             except IncompleteError:
-                raise RefusedError(Reason.NOT_READY, f"{held.node} is not responding") from None
+                raise RefusedError(Reason.NOT_READY, f"{existing.node} is not responding") from None
             if remaining := [
-                other for other in self.by_key.pop(key, ()) if not other.is_at(held.ip, held.network)
+                other for other in self.by_key.pop(key, ()) if not other.is_at(existing.ip, existing.network)
             ]:
                 self.by_key[key] = remaining
             self._changed.add(key)
@@ -297,7 +301,7 @@ class DaemonAllocations:
 
     def unpooled(self) -> AddressSet:
         """Returns the controller's addresses in the default network that are not in any pool yet."""
-        remaining = self._wanted().get(DEFAULT_NETWORK, {})
+        remaining = self._needed_addresses().get(DEFAULT_NETWORK, {})
         for table in self._pools.tables.values():
             if remaining and _network(table) == DEFAULT_NETWORK:
                 remaining = without(remaining, _ranges(table))
@@ -308,7 +312,7 @@ class DaemonAllocations:
         table = self._pools.tables.get(pool)
         if table is None or pool in self._source_pools:
             return pool in self._source_pools
-        wanted = self._wanted().get(_network(table), {})
+        wanted = self._needed_addresses().get(_network(table), {})
         return _managed_by(table) == self._name or without(wanted, _ranges(table)) != wanted
 
     async def sync_pools(self) -> None:
@@ -323,7 +327,7 @@ class DaemonAllocations:
         """
         async with self._sync_lock:
             await self.refresh_pools()
-            wanted = self._wanted()
+            wanted = self._needed_addresses()
             self._source_pools.clear()
             networks: dict[str, dict[str, Table]] = {
                 network: {} for network in (DEFAULT_NETWORK, *wanted, *sorted(self._unneeded_networks))
@@ -347,32 +351,32 @@ class DaemonAllocations:
         there, and the ranges of other pools are subtracted from it.
         """
         is_default = network == DEFAULT_NETWORK
-        own = next((name for name, table in tables.items() if _managed_by(table) == self._name), None)
-        own = own or self._unused_name(self._name if is_default else network)
-        others = {name: table for name, table in tables.items() if name != own}
+        own_pool = next((name for name, table in tables.items() if _managed_by(table) == self._name), None)
+        own_pool = own_pool or self._unused_name(self._name if is_default else network)
+        other_pools = {name: table for name, table in tables.items() if name != own_pool}
         is_needed = bool(unpooled)
-        self._source_pools.add(own)
-        for name, table in others.items():
+        self._source_pools.add(own_pool)
+        for name, table in other_pools.items():
             if unpooled and (rest := without(unpooled, _ranges(table))) != unpooled:
                 self._source_pools.add(name)
                 unpooled = rest
-        await self._set_ranges(own, network, unpooled)
-        if is_needed or is_default or own in self._pools.tables:
+        await self._set_ranges(own_pool, network, unpooled)
+        if is_needed or is_default or own_pool in self._pools.tables:
             return
         # The controller no longer needs this network, so delete it if the controller created it.
         # COMPAT(0.1.0, stored): that release's controller created a pool for names in each of its networks.
-        is_ours = own in tables or others or network in self._unneeded_networks
-        if is_ours and {*map(_managed_by, others.values())} <= {f"{self._name}-names"}:
+        is_ours = own_pool in tables or other_pools or network in self._unneeded_networks
+        if is_ours and {*map(_managed_by, other_pools.values())} <= {f"{self._name}-names"}:
             self._unneeded_networks.add(network)
             with suppress(RefusedError):  # an allocation remains, so the next call retries
-                for name in others:
+                for name in other_pools:
                     await self._pools.delete(name)
                 await self._daemon.delete_network(network)
                 self._unneeded_networks.discard(network)
 
-    def _unused_name(self, wanted: str) -> str:
+    def _unused_name(self, preferred: str) -> str:
         """Returns the wanted name for a new pool, with a numeric suffix if the name is already taken."""
-        names = itertools.chain([wanted], (f"{wanted}-{number}" for number in itertools.count(2)))
+        names = itertools.chain([preferred], (f"{preferred}-{number}" for number in itertools.count(2)))
         return next(name for name in names if name not in self._pools.tables)
 
     async def _set_ranges(self, pool: str, network: str, ranges: AddressSet) -> None:
@@ -382,8 +386,8 @@ class DaemonAllocations:
         The pool grows first, and then shrinks in a separate change, so that an address that is still in use
         blocks only the removal.
         """
-        before = self._pools.tables.get(pool)
-        old = _ranges(before) if before else {}
+        table = self._pools.tables.get(pool)
+        old = _ranges(table) if table else {}
         if without(ranges, old):
             await self._write_pool(pool, network, address_set([*texts_of(ranges), *texts_of(old)]))
         if without(old, ranges):

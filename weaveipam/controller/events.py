@@ -36,7 +36,7 @@ class EventRecorder:
         """Logs an event about nodes and attaches it to the DaemonSet, unless it was recorded recently."""
         if not self._written.add(event, self._clock.now()):
             return
-        self._log.found(event)
+        self._log.event(event)
         try:
             subject = await self._client.get(DAEMON_SETS, SUBJECT, self._namespace)
             await self._write(DAEMON_SETS, subject, event)
@@ -48,7 +48,7 @@ class EventRecorder:
         metadata = subject["metadata"]
         if not self._written.add((metadata["uid"], event), self._clock.now()):
             return
-        self._log.found(event, f"{kind.name} {metadata['name']}")
+        self._log.event(event, f"{kind.name} {metadata['name']}")
         try:
             await self._write(kind, subject, event)
         except (ApiError, ConfigError) as error:

@@ -92,7 +92,7 @@ class FreeList:
         spans: Iterable[Span] = (),
         *,
         block: int = 1,
-        kept: Iterable[AddressRange] = (),
+        reserved: Iterable[AddressRange] = (),
         rng: random.Random | None = None,
     ) -> None:
         """
@@ -102,13 +102,13 @@ class FreeList:
             spans: The pool's addresses, in the order in which they are used. An address that is in several
                 spans belongs to the first.
             block: The number of addresses that each holder gets, a power of two.
-            kept: Reserved addresses. `next` never returns them, but they can be held.
+            reserved: Reserved addresses. `next` never returns them, but they can be held.
             rng: If given, `next` picks a random address from the first span that has a free one. Otherwise it
                 picks the lowest.
         """
         self._block = block
         self._rng = rng
-        self._reserved = {family: union(self._blocks_of(family, kept)) for family in Family}
+        self._reserved = {family: union(self._blocks_of(family, reserved)) for family in Family}
         self._holders: Counter[AddressRange] = Counter()
         self._unaligned_count = 0
         """The number of held ranges that are not exactly one aligned block."""
@@ -116,10 +116,10 @@ class FreeList:
         """Each span, with the allocator that tracks its free addresses."""
         self.total = 0
         """The pool's capacity in blocks, including the reserved addresses."""
-        used: dict[Family, tuple[Range, ...]] = {}
+        covered: dict[Family, tuple[Range, ...]] = {}
         for span in spans:
-            ranges = tuple(self._round_inwards(subtract(span.ranges, used.get(span.family, ()))))
-            used[span.family] = union((*used.get(span.family, ()), *ranges))
+            ranges = tuple(self._round_inwards(subtract(span.ranges, covered.get(span.family, ()))))
+            covered[span.family] = union((*covered.get(span.family, ()), *ranges))
             space = Space(cooldown_s=0)
             for addresses in subtract(ranges, self._reserved[span.family]):
                 space.add(addresses)
@@ -142,18 +142,18 @@ class FreeList:
             avoided = avoid.get(span.family) if avoid else None
             ranges = subtract(span.ranges, avoided) if avoided else span.ranges
             if space.free_count and ranges:
-                found = self._pick_random(ranges, space) if self._rng else None
-                found = found or space.lowest(self._block, ranges if avoided else ())
-                if found:
-                    return AddressRange(span.family, found)
+                block = self._pick_random(ranges, space) if self._rng else None
+                block = block or space.lowest(self._block, ranges if avoided else ())
+                if block:
+                    return AddressRange(span.family, block)
         return None
 
     def span_of(self, ip: AddressRange) -> Span | None:
         """Returns the span that contains an address, or None if there is none or the block size differs."""
         for span, _ in self._spans:
             if span.family is ip.family and ip.addresses.size == self._block:
-                found = meeting(span.ranges, ip.addresses)
-                if found == (ip.addresses,):
+                overlap = meeting(span.ranges, ip.addresses)
+                if overlap == (ip.addresses,):
                     return span
         return None
 
@@ -188,11 +188,11 @@ class FreeList:
         outer = self._round_outwards(ip.addresses)
         # If all held ranges are aligned blocks, no other holder can overlap this block.
         others = self._holders if self._unaligned_count else ()
-        held = [self._round_outwards(other.addresses) for other in others if other.family is ip.family]
-        taken = (*meeting(self._reserved[ip.family], outer), *held)
+        held_blocks = [self._round_outwards(other.addresses) for other in others if other.family is ip.family]
+        not_free = (*meeting(self._reserved[ip.family], outer), *held_blocks)
         for span, space in self._spans:
             if span.family is ip.family:
-                for addresses in subtract(meeting(span.ranges, outer), taken):
+                for addresses in subtract(meeting(span.ranges, outer), not_free):
                     space.remove(addresses)
                     space.add(addresses)
 

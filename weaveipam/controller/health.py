@@ -17,7 +17,7 @@ A healthy controller makes frequent attempts, even while the API server is unrea
 """
 
 
-def serving(election: LeaderElection, host: str, port: int) -> AbstractAsyncContextManager[int]:
+def serve_health(election: LeaderElection, host: str, port: int) -> AbstractAsyncContextManager[int]:
     """Returns a context manager that serves `GET /healthz` and yields the port. Port 0 picks a free port."""
 
     async def healthz(_request: web.Request) -> web.Response:

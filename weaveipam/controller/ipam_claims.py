@@ -54,8 +54,8 @@ async def _setup(controller: Controller, crd_uid: str) -> None:
 
     async def resync() -> None:
         listing = await list_named_everywhere(manager.daemon)
-        named = (claim_of_name(allocation.name or "") for allocation in listing.allocations)
-        queue.add_all(key for key in named if key is not None and key not in claims.objects)
+        claim_keys = (claim_of_name(allocation.name or "") for allocation in listing.allocations)
+        queue.add_all(key for key in claim_keys if key is not None and key not in claims.objects)
 
     queue = controller.queue(reconcile)
     controller.watch(claims, queue.add)
@@ -64,17 +64,17 @@ async def _setup(controller: Controller, crd_uid: str) -> None:
 
 async def _release(manager: Manager, namespace: str, name: str) -> Result:
     """Releases the addresses of a deleted claim, or requeues the claim while a pod still uses them."""
-    sticky = claim_name(namespace, name)
-    listing = await list_named_everywhere(manager.daemon, sticky)
+    sticky_name = claim_name(namespace, name)
+    listing = await list_named_everywhere(manager.daemon, sticky_name)
     for allocation in listing.allocations:
-        if allocation.name != sticky:
+        if allocation.name != sticky_name:
             continue
         # A name has the key from `idle_name_key` only while no pod uses its addresses.
-        if allocation.key != idle_name_key(sticky):
+        if allocation.key != idle_name_key(sticky_name):
             return Result(IN_USE_RETRY_S)
         with suppress(IncompleteError):  # the next resync retries
             await manager.daemon.release(allocation)
         addresses = ranges_of(allocation)
         message = f"the claim was deleted, and other pods can get {addresses}"
-        manager.log.found(Event("Released", message, is_warning=False), f"IPAMClaim {namespace}/{name}")
+        manager.log.event(Event("Released", message, is_warning=False), f"IPAMClaim {namespace}/{name}")
     return DONE

@@ -26,7 +26,7 @@ class Log:
         self._clock = clock
         self._recent = Recent(REPEAT_S)
 
-    def found(self, event: Event, subject: str = "") -> None:
+    def event(self, event: Event, subject: str = "") -> None:
         """
         Logs an event for operators.
 
@@ -55,7 +55,7 @@ class Log:
         if self._is_new(str(error)):
             self._report(Report.warning("daemon-failed", detail=str(error)))
 
-    def manager_failed(self, group: str, error: Exception) -> None:
+    def external_ipam_failed(self, group: str, error: Exception) -> None:
         """Logs that the external IPAM of a ServiceGroup rejected a request or did not respond."""
         if self._is_new(f"{group} {error}"):
             self._report(Report.warning("manager-failed", group=group, detail=str(error)))

@@ -43,7 +43,7 @@ from functools import partial
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets, unserved
 from weaveipam.controller.events import EventRecorder
-from weaveipam.controller.health import serving
+from weaveipam.controller.health import serve_health
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims import controller as machine_claims
@@ -110,7 +110,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
             still_leads=election.still_leads,
         )
         if settings.http is not None:
-            await stack.enter_async_context(serving(election, *settings.http))
+            await stack.enter_async_context(serve_health(election, *settings.http))
         # Every replica serves the webhook, so it has a manager that is independent of the election.
         webhook_manager = new_manager()
         webhook.register(webhook_manager, AdmissionReviews(client).decide, settings.webhook_port)

@@ -121,16 +121,16 @@ class Manager:
                 backoff, previous = Backoff(FIRST_POLL_S, poll_max_s), None
                 while True:
                     try:
-                        found = await find()
+                        installed = await find()
                     except Exception as error:  # noqa: BLE001 - the next check may succeed
                         self.log.failed(name, error)
-                        found = previous
-                    if found != previous:
+                        installed = previous
+                    if installed != previous:
                         await running.aclose()
-                        if found:
-                            work = self._keep_running(name, partial(_with_result, setup, found))
+                        if installed:
+                            work = self._keep_running(name, partial(_with_result, setup, installed))
                             await running.enter_async_context(in_background(work))
-                    previous = found
+                    previous = installed
                     await self.clock.sleep(backoff.next_s())
 
         self._runners.append(supervise)
@@ -385,6 +385,6 @@ async def _cancel(task: asyncio.Task[None]) -> None:
 
 
 def _with_result(
-    setup: Callable[[Controller, T], Awaitable[None]], found: T, controller: Controller
+    setup: Callable[[Controller, T], Awaitable[None]], installed: T, controller: Controller
 ) -> Awaitable[None]:
-    return setup(controller, found)
+    return setup(controller, installed)

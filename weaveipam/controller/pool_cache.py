@@ -25,7 +25,15 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.controller.log import Log
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, camel, joined, usable_in, without
+from weaveipam.controller.pools.spec import (
+    AddressSet,
+    Table,
+    address_set,
+    camel,
+    union_of,
+    usable_in,
+    without,
+)
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
@@ -123,11 +131,11 @@ class PoolCache:
 
     def held(self, network: str) -> AddressSet:
         """Returns the addresses in a network that are held for a restore."""
-        return joined(*(addresses for other, addresses in self._holds.values() if other == network))
+        return union_of(*(addresses for other, addresses in self._holds.values() if other == network))
 
     def draining(self, name: str) -> AddressSet:
         """Returns the addresses that are being removed from a pool. The daemons only see them as reserved."""
-        return joined(*(self._draining.get((name, origin), {}) for origin in get_args(Origin)))
+        return union_of(*(self._draining.get((name, origin), {}) for origin in get_args(Origin)))
 
     def note_draining(self, name: str, origin: Origin, addresses: AddressSet) -> None:
         """Records which addresses are draining from a pool, and notifies the subscribers if they changed."""
@@ -156,10 +164,8 @@ class PoolCache:
         await self._jobs.run()
 
     async def _await_event(self) -> Result:
-        before, self._last_event_id = (
-            self._last_event_id,
-            None,
-        )  # after a failure, a different daemon may respond
+        # Forget the ID in case the poll fails, because a different daemon may respond to the next one.
+        before, self._last_event_id = self._last_event_id, None
         try:
             self._last_event_id = await self._daemon.last_event(before, LONG_POLL_S)
         except DaemonError:

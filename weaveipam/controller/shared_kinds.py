@@ -20,24 +20,24 @@ _CONDITIONS = ("Ready", "NetworkUnavailable")
 
 
 def _strip_namespace(item: Object) -> Object:
-    kept = only_identity(item)
-    kept["metadata"] |= {key: item["metadata"].get(key) or {} for key in ("labels", "annotations")}
-    return kept
+    stripped = only_identity(item)
+    stripped["metadata"] |= {key: item["metadata"].get(key) or {} for key in ("labels", "annotations")}
+    return stripped
 
 
 def _strip_node(item: Object) -> Object:
     """Strips a Node to the fields in use. The rest, mostly images, would waste memory in a large cluster."""
-    kept, spec, status = only_identity(item), item.get("spec") or {}, item.get("status") or {}
+    stripped, spec, status = only_identity(item), item.get("spec") or {}, item.get("status") or {}
     for field in ("annotations", "labels"):
         entries = (item["metadata"].get(field) or {}).items()
-        kept["metadata"][field] = {key: text for key, text in entries if key.startswith("weaveipam.io/")}
-    kept["spec"] = {key: spec.get(key) for key in ("unschedulable", "taints")}
+        stripped["metadata"][field] = {key: text for key, text in entries if key.startswith("weaveipam.io/")}
+    stripped["spec"] = {key: spec.get(key) for key in ("unschedulable", "taints")}
     conditions = [
         {"type": condition["type"], "status": condition["status"]}
         for condition in status.get("conditions") or ()
         if condition["type"] in _CONDITIONS
     ]
-    return {**kept, "status": {"addresses": status.get("addresses") or [], "conditions": conditions}}
+    return {**stripped, "status": {"addresses": status.get("addresses") or [], "conditions": conditions}}
 
 
 ALL_NAMESPACES = Source(NAMESPACES, _strip_namespace)

@@ -45,7 +45,7 @@ class _StatefulPod(NamedTuple):
     stateful_set: Key
     ordinal: int
 
-    def holds(self, item: Object | None) -> bool:
+    def is_part_of(self, item: Object | None) -> bool:
         """Returns whether a StatefulSet from `_strip_stateful_set` exists and still includes this pod."""
         return item is not None and self.ordinal in item["ordinals"]
 
@@ -65,7 +65,7 @@ async def _setup(controller: Controller) -> None:
         is_done = not listing.unanswered
         for allocation in listing.allocations:
             pod = _pod_of(allocation)
-            if pod is not None and not pod.holds(sets.objects.get(pod.stateful_set)):
+            if pod is not None and not pod.is_part_of(sets.objects.get(pod.stateful_set)):
                 # The name becomes idle once no pod uses the addresses. Until then, the pod is terminating.
                 is_done &= allocation.key.startswith(IDLE_NAME_PREFIX) and await _release(
                     manager, allocation, pod
@@ -89,7 +89,7 @@ async def _release(manager: Manager, allocation: Allocation, pod: _StatefulPod) 
     """Releases a sticky name that no pod uses. Returns False if the release must be retried."""
     namespace, name = pod.stateful_set
     with suppress(NotFoundError):  # ask the API server, because the watch may lag
-        if pod.holds(_strip_stateful_set(await manager.client.get(STATEFUL_SETS, name, namespace))):
+        if pod.is_part_of(_strip_stateful_set(await manager.client.get(STATEFUL_SETS, name, namespace))):
             return True
     try:
         released = await manager.daemon.release(allocation)
@@ -97,13 +97,13 @@ async def _release(manager: Manager, allocation: Allocation, pod: _StatefulPod) 
         return False
     if released is not None:
         message = f"it has no pod {name}-{pod.ordinal} any more, and others can get {ranges_of(released)}"
-        manager.log.found(Event("Released", message, is_warning=False), f"StatefulSet {namespace}/{name}")
+        manager.log.event(Event("Released", message, is_warning=False), f"StatefulSet {namespace}/{name}")
     return released is not None  # None means that the name has just moved to another daemon
 
 
 def _pod_of(allocation: Allocation) -> _StatefulPod | None:
-    found = _POD.fullmatch(allocation.labels.get(STATEFUL_POD_LABEL, ""))
-    return _StatefulPod((found[1], found[2]), int(found[3])) if found else None
+    match = _POD.fullmatch(allocation.labels.get(STATEFUL_POD_LABEL, ""))
+    return _StatefulPod((match[1], match[2]), int(match[3])) if match else None
 
 
 def _strip_stateful_set(item: Object) -> Object:

@@ -47,10 +47,12 @@ class UnservedReporter:
 
     async def run(self) -> None:
         """Sends the current report, unless both it and the daemon's are empty. May raise DaemonError."""
-        now, found = self._manager.clock.now(), sorted(self._collect())
-        self._since = {(item.kind, item.name): self._since.get((item.kind, item.name), now) for item in found}
-        lasting = [item for item in found if now - self._since[item.kind, item.name] >= UNSERVED_S]
-        if not (lasting or self._has_reported or (self._may_be_stale and not found)):
+        now, unserved = self._manager.clock.now(), sorted(self._collect())
+        self._since = {
+            (item.kind, item.name): self._since.get((item.kind, item.name), now) for item in unserved
+        }
+        lasting = [item for item in unserved if now - self._since[item.kind, item.name] >= UNSERVED_S]
+        if not (lasting or self._has_reported or (self._may_be_stale and not unserved)):
             return
         try:
             count = len({(item.kind, item.name) for item in lasting})

@@ -69,8 +69,8 @@ class Kind:
             name: The name of the object, or None for the collection.
         """
         root = f"/apis/{self.api_version}" if self.group else f"/api/{self.version}"
-        inside = f"/namespaces/{namespace}" if namespace else ""
-        return f"{root}{inside}/{self.plural}" + (f"/{name}" if name else "")
+        namespace_part = f"/namespaces/{namespace}" if namespace else ""
+        return f"{root}{namespace_part}/{self.plural}" + (f"/{name}" if name else "")
 
 
 CONFIG_MAPS = Kind("configmaps", name="ConfigMap")
@@ -289,8 +289,8 @@ class Client:
 
     async def may(self, verb: str, kind: Kind, name: str = "") -> bool:
         """Returns whether this client has a permission in all namespaces, like `kubectl auth can-i`."""
-        wanted = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
-        review = await self.create(_REVIEWS, {"spec": {"resourceAttributes": wanted}})
+        attributes = {"verb": verb, "group": kind.group, "resource": kind.plural, "name": name}
+        review = await self.create(_REVIEWS, {"spec": {"resourceAttributes": attributes}})
         return bool(review["status"]["allowed"])
 
     async def request(
@@ -330,7 +330,7 @@ class Client:
     ) -> Object:
         """Sends a request and returns the decoded response. Honours `Retry-After` until the timeout."""
         description = f"{method} {self.access.server}{path}"
-        busy: ApiError | None = None
+        busy_error: ApiError | None = None
         await self.access.log_in()
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -344,10 +344,10 @@ class Client:
                     if not wait_s.isdecimal() or isinstance(error, GoneError):
                         raise error
                     # The server has not processed the request, and has specified when to retry.
-                    busy = error
+                    busy_error = error
                     await asyncio.sleep(max(1, int(wait_s)))
         except TimeoutError:
-            raise busy or ApiUnreachableError(
+            raise busy_error or ApiUnreachableError(
                 f"{description}: no response within {self._timeout_s:g} s"
             ) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:

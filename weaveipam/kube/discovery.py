@@ -110,13 +110,13 @@ class Discovery:
             return None
         return entry_of(self._config_map)
 
-    async def list_agents(self, here: Endpoint) -> tuple[Agent, ...]:
+    async def list_agents(self, own_endpoint: Endpoint) -> tuple[Agent, ...]:
         """
         Returns all daemons that have an IP address.
 
-        `here` is this daemon's own endpoint. All daemons are assumed to use the same port.
+        `own_endpoint` is this daemon's own endpoint. All daemons are assumed to use the same port.
         """
-        return agents_of(await self._list_slices(), here)
+        return agents_of(await self._list_slices(), own_endpoint)
 
     async def list_nodes(self) -> set[str]:
         """Returns the names of the nodes whose daemon pod has an IP address."""
@@ -154,32 +154,35 @@ class Discovery:
         return int((daemon_set.get("status") or {}).get("numberReady", 0))
 
 
-def entry_of(found: Object) -> Entry:
+def entry_of(config_map: Object) -> Entry:
     """Converts the cluster's ConfigMap to an `Entry`."""
-    data = found.get("data") or {}
+    data = config_map.get("data") or {}
     return Entry(
-        found["metadata"]["resourceVersion"],
+        config_map["metadata"]["resourceVersion"],
         str(data.get("founder", "")).strip(),
         str(data.get("cluster", "")).strip(),
         str(data.get("ended", "")).strip(),
     )
 
 
-def agents_of(slices: Iterable[Mapping[str, Any]], here: Endpoint) -> tuple[Agent, ...]:
+def agents_of(slices: Iterable[Mapping[str, Any]], own_endpoint: Endpoint) -> tuple[Agent, ...]:
     """
     Returns the daemons in these EndpointSlices, sorted and without duplicates.
 
-    A dual-stack node appears in two slices. Its address in the same family as `here` is preferred.
+    A dual-stack node appears in two slices. Its address in the same family as `own_endpoint` is preferred.
     """
-    found: dict[str, str] = {}
+    addresses: dict[str, str] = {}
     for endpoint_slice in slices:
         for endpoint in endpoint_slice.get("endpoints") or ():
             address = (endpoint.get("addresses") or [""])[0]
             name = node_of(endpoint) or address
-            if address and (name not in found or (":" in address) == (":" in here.host)):
-                found[name] = address
+            if address and (name not in addresses or (":" in address) == (":" in own_endpoint.host)):
+                addresses[name] = address
     return tuple(
-        sorted(Agent(name, Endpoint(_canonical(address), here.port)) for name, address in found.items())
+        sorted(
+            Agent(name, Endpoint(_canonical(address), own_endpoint.port))
+            for name, address in addresses.items()
+        )
     )
 
 

@@ -176,14 +176,14 @@ class Informer:
         current: Sequence[str] = item["metadata"].get("finalizers") or ()
         if (name in current) is present:
             return item
-        wanted = [*current, name] if present else [other for other in current if other != name]
-        return await self.patch(item, {"metadata": {"finalizers": wanted}})
+        finalizers = [*current, name] if present else [other for other in current if other != name]
+        return await self.patch(item, {"metadata": {"finalizers": finalizers}})
 
     def wrote(self, item: Object) -> Object:
         """Caches and returns an object from a write's response. A newer cached version is not replaced."""
-        known = self.objects.get(key_of(item))
+        cached = self.objects.get(key_of(item))
         # If the object is not cached and is older than the latest change, it has already been deleted.
-        if _version(item) > (_version(known) if known else self._version):
+        if _version(item) > (_version(cached) if cached else self._version):
             self.objects[key_of(item)] = self.source.keep(item)
         return item
 

@@ -56,7 +56,7 @@ class Role(Enum):
     """The daemon is waiting to join a cluster, and does not choose a key."""
 
 
-def to_write(shared: SecretContent, own: KeyRing | None, role: Role, fresh: Key) -> SecretContent | None:
+def to_write(shared: SecretContent, own: KeyRing | None, role: Role, new_key: Key) -> SecretContent | None:
     """
     Returns what a daemon should write to the Secret, or None if it should write nothing.
 
@@ -64,10 +64,10 @@ def to_write(shared: SecretContent, own: KeyRing | None, role: Role, fresh: Key)
         shared: The current contents of the Secret.
         own: The daemon's own key ring, or None if it has none yet.
         role: The daemon's role.
-        fresh: A random key to propose for a new cluster.
+        new_key: A random key to propose for a new cluster.
     """
     if role is Role.BEGINNER and shared.ring is None:
-        return SecretContent(KeyRing((fresh,)), is_proposed=True)
+        return SecretContent(KeyRing((new_key,)), is_proposed=True)
     if role is Role.MEMBER and own is not None:
         is_lost = shared.ring is None and own != UNSEALED
         return SecretContent(own) if is_lost or shared.is_proposed else None

@@ -28,7 +28,7 @@ def read_objects(content: bytes) -> list[Object]:
     text = decode_text(content)
     try:
         read = _json_documents if text.lstrip()[:1] in {"{", "["} else _yaml_documents
-        return [found for document in read(text) for found in _objects(document, {})]
+        return [item for document in read(text) for item in _objects(document, {})]
     except RecursionError:
         raise ValueError("it is nested too deeply for Kubernetes objects") from None
 
@@ -43,15 +43,15 @@ def _objects(document: Any, inherited: Object) -> Iterator[Object]:
         return
     if not isinstance(document, dict):
         raise ValueError("expected Kubernetes objects, as kubectl get -o yaml prints them")  # noqa: TRY004 - invalid input
-    found = inherited | document
-    kind = found.get("kind")
+    merged = inherited | document
+    kind = merged.get("kind")
     if not isinstance(kind, str):
         raise ValueError("an object has no kind; use the output of kubectl get -o yaml")  # noqa: TRY004 - invalid input
-    if kind.endswith("List") and isinstance(found.get("items", []), list | None):
-        item_defaults = {"apiVersion": found.get("apiVersion"), "kind": kind.removesuffix("List")}
-        yield from _objects(found.get("items") or [], item_defaults if item_defaults["kind"] else {})
+    if kind.endswith("List") and isinstance(merged.get("items", []), list | None):
+        item_defaults = {"apiVersion": merged.get("apiVersion"), "kind": kind.removesuffix("List")}
+        yield from _objects(merged.get("items") or [], item_defaults if item_defaults["kind"] else {})
     else:
-        yield found
+        yield merged
 
 
 def _json_documents(text: str) -> Iterator[Any]:
@@ -66,8 +66,8 @@ def _json_documents(text: str) -> Iterator[Any]:
 
 
 def _skip_whitespace(text: str, offset: int) -> int:
-    found = _WHITESPACE.match(text, offset)
-    return found.end() if found else offset
+    match = _WHITESPACE.match(text, offset)
+    return match.end() if match else offset
 
 
 def _yaml_documents(text: str) -> Iterator[Any]:

@@ -90,7 +90,7 @@ async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) 
     A type counts as installed only if the client may read its CRD. The manifest that grants a controller its
     RBAC permissions therefore also enables that controller.
     """
-    found = {}
+    installed = {}
     for kind, versions in wanted.items():
         with suppress(ForbiddenError):
             definition = await get_crd(client, kind)
@@ -100,8 +100,8 @@ async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) 
                 else ()
             )
             if usable := [version for version in versions if version in served]:
-                found[kind] = replace(kind, version=usable[0])
-    return found
+                installed[kind] = replace(kind, version=usable[0])
+    return installed
 
 
 async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:

@@ -35,9 +35,9 @@ def addresses_of(pod: Object) -> list[PodAddress]:
         return []
     metadata = pod["metadata"]
     name = f"{metadata['namespace']}/{metadata['name']}"
-    found = [PodAddress(name, *parse_address(entry["ip"])) for entry in pod["status"].get("podIPs") or ()]
+    addresses = [PodAddress(name, *parse_address(entry["ip"])) for entry in pod["status"].get("podIPs") or ()]
     with suppress(ValueError, TypeError, AttributeError, RecursionError):  # the annotation is user input
         for interface in json.loads((metadata.get("annotations") or {}).get(NETWORK_STATUS, "[]")):
             nad = str(interface.get("name", ""))
-            found += (PodAddress(name, *parse_address(text), nad) for text in interface.get("ips") or ())
-    return found
+            addresses += (PodAddress(name, *parse_address(text), nad) for text in interface.get("ips") or ())
+    return addresses

@@ -117,11 +117,11 @@ def announced_by(service: Object) -> list[Announced]:
     if condition_of(service, ASSIGNED) and not condition_of(service, RECORD):
         entries += _decode_entries((service["metadata"].get("annotations") or {}).get(ANNOTATION, "[]"))
     ingress = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
-    found = (
+    matches = (
         next((entry for entry in entries if entry.address == assigned.get("ip")), None)
         for assigned in ingress
     )
-    return [entry for entry in found if entry is not None]
+    return [entry for entry in matches if entry is not None]
 
 
 def announcers_in(service: Object) -> tuple[Announcers, ...]:

@@ -39,7 +39,7 @@ def claim(**about: Any) -> Object:
 def book_of(item: Object, *held: str) -> FreeList:
     """The record of a pool's free addresses, with some addresses in use."""
     offer = Metal3Pool().read(item)
-    free_list = FreeList(offer.spans, kept=offer.kept.values())
+    free_list = FreeList(offer.spans, reserved=offer.preallocated.values())
     for text in held:
         free_list.hold(AddressRange.of(text))
     return free_list
@@ -107,7 +107,7 @@ def test_a_wrong_range_does_not_affect_the_others(entry: Mapping[str, Any], expe
 def test_a_range_without_addresses_is_noted(entry: Mapping[str, Any], expected: str) -> None:
     """A range without addresses is noted but not rejected, because Metal3 accepts it."""
     offer = Metal3Pool().read(pool(entry, {"start": "10.0.9.1", "end": "10.0.9.1"}))
-    assert ((), 1, 1) == (offer.flaws, len(offer.notes), len(offer.spans))
+    assert ((), 1, 1) == (offer.errors, len(offer.notes), len(offer.spans))
     assert "pools[0]: " in offer.notes[0]
     assert expected in offer.notes[0]
 
@@ -173,7 +173,7 @@ def test_a_pre_allocated_address_is_kept_in_every_spelling() -> None:
     ranges = {"start": "2001:db8::5", "end": "2001:db8::6"}
     item = pool(ranges, preAllocations={"mine": "2001:DB8::0005", "none": "fe80::"})
 
-    assert "2001:db8::5" == Metal3Pool().read(item).kept["mine"].address
+    assert "2001:db8::5" == Metal3Pool().read(item).preallocated["mine"].address
     found = book_of(item).next()
     assert found is not None
     assert "2001:db8::6" == found.address
@@ -181,16 +181,16 @@ def test_a_pre_allocated_address_is_kept_in_every_spelling() -> None:
 
 def test_pre_allocations_are_checked() -> None:
     """Two claims for one address, and addresses outside of all ranges, are reported."""
-    kept = {"a": "10.0.0.5", "b": "10.0.0.5", "c": "10.0.1.5", "d": "x", "e": "fd00::5"}
-    item = pool({"subnet": "10.0.0.0/24"}, {"end": "10.0.0.1"}, preAllocations=kept)
+    reserved = {"a": "10.0.0.5", "b": "10.0.0.5", "c": "10.0.1.5", "d": "x", "e": "fd00::5"}
+    item = pool({"subnet": "10.0.0.0/24"}, {"end": "10.0.0.1"}, preAllocations=reserved)
 
-    flaws = Metal3Pool().read(item).flaws
+    flaws = Metal3Pool().read(item).errors
 
     assert 4 == len(flaws)
     assert ["pools[1]: start and subnet are missing. Add one of them"] == list(Metal3Pool().read(item).notes)
     assert "preAllocations.b: 10.0.0.5 is also preallocated to a. Choose another address" in flaws
     assert "preAllocations.c: 10.0.1.5 is in no range of the pool. Add a range with it" in flaws
-    assert () == Metal3Pool().read(pool({"subnet": "10.0.0.0/24"}, preAllocations={"a": "10.0.0.255"})).flaws
+    assert () == Metal3Pool().read(pool({"subnet": "10.0.0.0/24"}, preAllocations={"a": "10.0.0.255"})).errors
 
 
 @pytest.mark.parametrize(

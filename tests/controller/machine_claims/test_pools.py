@@ -111,7 +111,7 @@ def test_no_claim_overtakes_an_older_one() -> None:
     recording.join(pool, *"dcba")
 
     assert ["a", "b"] == recording.turns(pool, *"abcd")
-    recording.pools.take(pool, claim("a"), AddressRange.of("10.0.0.5"))
+    recording.pools.begin_in_flight(pool, claim("a"), AddressRange.of("10.0.0.5"))
     assert ["b"] == recording.turns(pool, *"bcd")
     recording.pools.leave(claim("b"))
     assert ["c"] == recording.turns(pool, *"cd")
@@ -148,7 +148,7 @@ def test_pools_of_other_address_spaces_share_nothing() -> None:
     assert recording.pools.next(two) is None
     recording.free(one, "a")
     assert AddressRange.of("10.0.0.5") == recording.pools.next(two)
-    assert not one.shared + two.shared
+    assert not one.used_by_neighbours + two.used_by_neighbours
 
 
 def test_overlapping_pools_share_addresses() -> None:
@@ -170,9 +170,9 @@ def test_blocked_addresses_are_tried_again() -> None:
     recording = RecordingPools()
     pool, other = recording.pool("p", "10.0.0.5-10.0.0.6"), recording.pool("other", "10.0.0.6")
     recording.use(other, "a")
-    recording.pools.take(pool, claim("c"), AddressRange.of("10.0.0.5"))
+    recording.pools.begin_in_flight(pool, claim("c"), AddressRange.of("10.0.0.5"))
     recording.pools.block(pool, AddressRange.of("10.0.0.5"))
-    recording.pools.end_take(pool, claim("c"))
+    recording.pools.end_in_flight(pool, claim("c"))
 
     assert recording.pools.next(pool) is None
     recording.wait(pool, "c")
@@ -187,13 +187,13 @@ def test_a_changed_pool_keeps_what_is_in_use() -> None:
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5-10.0.0.9")
     recording.use(pool, "a")
-    recording.pools.take(pool, claim("b"), AddressRange.of("10.0.0.6"))
+    recording.pools.begin_in_flight(pool, claim("b"), AddressRange.of("10.0.0.6"))
     recording.pool("p", "10.0.0.6-10.0.0.9", generation=2)
 
     assert (4, 1, 1) == pool.counts()[:3]
     assert {"a": "10.0.0.5"} == pool.counts().holders()
     assert AddressRange.of("10.0.0.7") == recording.pools.next(pool)
-    recording.pools.end_take(pool, claim("b"))
+    recording.pools.end_in_flight(pool, claim("b"))
     assert AddressRange.of("10.0.0.6") == recording.pools.next(pool)
 
 
@@ -226,9 +226,9 @@ def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]
         def serve(recording: RecordingPools = recording, pool: ClaimPool = pool) -> None:
             ip = recording.pools.next(pool)
             assert ip is not None
-            recording.pools.take(pool, claim("new"), ip)
+            recording.pools.begin_in_flight(pool, claim("new"), ip)
             recording.use(pool, "new")
-            recording.pools.end_take(pool, claim("new"))
+            recording.pools.end_in_flight(pool, claim("new"))
             recording.free(pool, "new")
 
         serve()

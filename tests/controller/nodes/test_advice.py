@@ -29,7 +29,10 @@ def advice(plan: RemovalPlan, *, electors: str = "a#1 b#1 c#1", removed: str = "
 
 
 B_AWAY = RemovalPlan(
-    bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), unreachable=("b#1", "d#1"), on_idle_nodes=("b#1",)
+    bindings={"b#1": "u", "d#1": "v"},
+    remove=("d#1",),
+    unreachable=("b#1", "d#1"),
+    on_unresponsive_nodes=("b#1",),
 )
 
 
@@ -67,7 +70,9 @@ def test_a_node_that_is_gone_is_neither_deleted_nor_tainted() -> None:
 
     A daemon outside the cluster may still be bound to its former Node.
     """
-    (event,) = advice(replace(B_AWAY, on_idle_nodes=(), outside=("b#1",)), awaited=["b"]).progress(["d#1"])
+    (event,) = advice(replace(B_AWAY, on_unresponsive_nodes=(), outside=("b#1",)), awaited=["b"]).progress(
+        ["d#1"]
+    )
 
     assert f"`{EXEC} b#1 d#1`" in event.message
     assert not any(words in event.message for words in ("delete node", "taint"))
@@ -81,7 +86,7 @@ def test_what_ends_by_itself_is_not_told(awaited: list[str]) -> None:
 
 def test_a_daemon_without_a_binding_needs_the_command() -> None:
     """A daemon without a binding needs the command, as deleting its Node would not trigger its removal."""
-    told = advice(RemovalPlan(bindings={}, unreachable=("b#1",), on_idle_nodes=("b#1",)))
+    told = advice(RemovalPlan(bindings={}, unreachable=("b#1",), on_unresponsive_nodes=("b#1",)))
 
     assert f"`{EXEC} b#1`" in told.unreachable_node_events()["b"].message
     assert "delete node" not in told.unreachable_node_events()["b"].message
@@ -100,7 +105,7 @@ def test_the_survivors_wait_for_each_node() -> None:
 
     Its list of survivors would include a dead node, or omit a member.
     """
-    survivors = Survivors(("a", "c"), idle=("b", "new"), outside=("db-*",))
+    survivors = Survivors(("a", "c"), unresponsive_nodes=("b", "new"), outside=("db-*",))
     told = advice(replace(B_AWAY, running=frozenset(["new"])), needs_survivors=True)
     (event,) = told.progress(["d#1"], survivors)
 
@@ -123,7 +128,7 @@ def test_only_hosts_outside_kubernetes_need_an_operator() -> None:
 def test_no_list_of_survivors_is_suggested_while_a_node_is_away() -> None:
     """No list of survivors is suggested while a node is unreachable, because its daemon may be one."""
     plan = RemovalPlan(
-        bindings={}, unreachable=("b#1", "x#1", "y#1"), on_idle_nodes=("b#1",), unknown=("x#1", "y#1")
+        bindings={}, unreachable=("b#1", "x#1", "y#1"), on_unresponsive_nodes=("b#1",), unknown=("x#1", "y#1")
     )
     (event,) = advice(plan, electors="a#1 x#1 y#1").unknown_daemon_events()
 

@@ -293,7 +293,7 @@ def test_a_daemon_that_lost_its_disk_is_over() -> None:
 
     assert () == cluster.check(GRACE_S - 1).earlier
     plan = cluster.check(1)
-    assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.on_idle_nodes, plan.unknown)
+    assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.on_unresponsive_nodes, plan.unknown)
 
     cluster.nodes["d"] = node("d", is_reporting=False)
     assert () == cluster.check().earlier
@@ -310,7 +310,7 @@ def test_a_removal_that_waits_shortens_no_grace_time() -> None:
     del cluster.nodes["e"]
     cluster.dies("d", "e")
     assert ["e"] == cluster.removed(100 * GRACE_S)
-    assert (cluster.members["d"].identity,) == cluster.check().on_idle_nodes
+    assert (cluster.members["d"].identity,) == cluster.check().on_unresponsive_nodes
 
     del cluster.nodes["f"]
     cluster.dies("f")

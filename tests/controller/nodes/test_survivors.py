@@ -44,7 +44,7 @@ def test_a_node_without_an_answer_may_have_a_member(others: list[MemberInfo]) ->
     """A node without a response may have a member, whose latest identity only the lost electors may know."""
     survivors = found([A, *others], nodes("ab"))
 
-    assert (Survivors(("a",), idle=("b",)), False) == (survivors, survivors.is_complete)
+    assert (Survivors(("a",), unresponsive_nodes=("b",)), False) == (survivors, survivors.is_complete)
 
 
 def test_a_node_that_is_out_of_service_has_none() -> None:

@@ -78,8 +78,11 @@ class AddressReconciler:
         """
         keys = tuple(self._by_claim.get(claim, ()))
         if len(keys) > 1:
-            held = self._allocations.first(key_for(self.form.name, claim))
-            keys = tuple(key for key in keys if held and self._entries[key].use.ip == held.ip) or keys
+            allocation = self._allocations.first(key_for(self.form.name, claim))
+            keys = (
+                tuple(key for key in keys if allocation and self._entries[key].use.ip == allocation.ip)
+                or keys
+            )
         items = [self.informer.objects[key] for key in keys]
         return min(items, key=lambda item: item["metadata"]["creationTimestamp"], default=None)
 
@@ -258,8 +261,8 @@ class AddressReconciler:
         Raises:
             RetryError: the object no longer exists.
         """
-        wanted = self._metadata(claim, pool, item["metadata"])
-        return self._index_written(await self.informer.write_metadata(item, wanted))
+        metadata = self._metadata(claim, pool, item["metadata"])
+        return self._index_written(await self.informer.write_metadata(item, metadata))
 
     def _metadata(self, claim: Object, pool: ClaimPool, metadata: Object) -> dict[str, Any]:
         """Returns the finalizers, owners and labels of an address object, with ours added."""
@@ -323,10 +326,9 @@ class AddressReconciler:
                 remaining = await self.informer.write_finalizer(remaining, finalizer, present=False)
                 if remaining["metadata"].get("finalizers"):
                     return False
-        known = self.informer.objects.get(key_of(item))
-        if (
-            known and known["metadata"]["uid"] == metadata["uid"]
-        ):  # otherwise the watch has already reported it
+        cached = self.informer.objects.get(key_of(item))
+        # If the object is no longer cached, the watch has already reported its deletion.
+        if cached and cached["metadata"]["uid"] == metadata["uid"]:
             self._deleted_uids.add(metadata["uid"])
         self._update_indexes(key_of(item), self.form.claim_of(item))
         return True

@@ -55,23 +55,23 @@ class AdmissionReviews:
     async def _review_pool_change(self, form: PoolFormat, item: Object, before: Object | None) -> Decision:
         if before and item["spec"] == before["spec"]:
             return ALLOWED  # even if the spec is invalid, finalizers and labels must stay writable
-        offer, error = refusals.parse_offer(form, item)
-        if offer.flaws:
-            error = refusals.invalid_pool_message(form, item, *offer.flaws)
+        settings, error = refusals.parse_settings(form, item)
+        if settings.errors:
+            error = refusals.invalid_pool_message(form, item, *settings.errors)
         if error:
             return Decision(error)
         if before:
-            old, old_error = refusals.parse_offer(form, before)
-            lost = (
-                refusals.addresses_outside(offer, await self._list_used_addresses(form, item))
-                if old != offer
+            old, old_error = refusals.parse_settings(form, before)
+            dropped_ips = (
+                refusals.addresses_outside(settings, await self._list_used_addresses(form, item))
+                if old != settings
                 else ()
             )
-            if lost and not old_error:  # ignore addresses that were already outside the pool
-                lost = tuple(set(lost).difference(refusals.addresses_outside(old, lost)))
-            if lost:
-                return Decision(refusals.out_of_range_message(form, item, lost))
-        return Decision(warnings=offer.notes)
+            if dropped_ips and not old_error:  # ignore addresses that were already outside the pool
+                dropped_ips = tuple(set(dropped_ips).difference(refusals.addresses_outside(old, dropped_ips)))
+            if dropped_ips:
+                return Decision(refusals.out_of_range_message(form, item, dropped_ips))
+        return Decision(warnings=settings.notes)
 
     async def _review_pool_deletion(self, form: PoolFormat, item: Object) -> Decision:
         metadata = item["metadata"]
@@ -87,7 +87,7 @@ class AdmissionReviews:
     async def _list_used_addresses(self, form: PoolFormat, item: Object) -> list[AddressRange]:
         """Returns the addresses of all address objects that refer to a pool."""
         namespace = item["metadata"].get("namespace", "")
-        wanted = form.key_of((namespace, item["metadata"]["name"]))
+        pool_key = form.key_of((namespace, item["metadata"]["name"]))
         ips = []
         for name in form.claim_finalizers:
             for claims in _CLAIMS[name]:
@@ -99,7 +99,7 @@ class AdmissionReviews:
                     continue  # the API server does not serve this version
                 for address in listing.items:
                     pool = claims.pool_of(address)
-                    if (pool._replace(namespace="") if form.is_global else pool) == wanted:
+                    if (pool._replace(namespace="") if form.is_global else pool) == pool_key:
                         ips.append(claims.ip_of(address, form))
                 break
         return [ip for ip in ips if ip]

@@ -27,9 +27,9 @@ from weaveipam.controller.machine_claims.contract import (
     ClaimFormat,
     ClaimProblem,
     Counts,
-    Offer,
     PoolFormat,
     PoolKey,
+    PoolSettings,
 )
 from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.informer import Key
@@ -132,7 +132,7 @@ class _ClusterApiPool(PoolFormat):
 class AddressPool(_ClusterApiPool):
     """InClusterIPPool and GlobalInClusterIPPool, which assign the lowest free address to each claim."""
 
-    def read(self, item: Object) -> Offer:
+    def read(self, item: Object) -> PoolSettings:
         spec = item["spec"]
         family, ranges = _parse_ranges("addresses", spec.get("addresses") or ())
         length = int(spec.get("prefix", -1))
@@ -152,7 +152,7 @@ class AddressPool(_ClusterApiPool):
             if family is Family.V4:
                 unusable.append(Range(network.stop - 1, network.stop))
         span = Span(family, subtract(ranges, unusable), length, spec.get("gateway") or "")
-        return Offer(spans=(span,), grace_s=float(spec.get("addressReuseGracePeriodSeconds") or 0))
+        return PoolSettings(spans=(span,), grace_s=float(spec.get("addressReuseGracePeriodSeconds") or 0))
 
 
 class PrefixPool(_ClusterApiPool):
@@ -160,7 +160,7 @@ class PrefixPool(_ClusterApiPool):
 
     assigns_blocks = True
 
-    def read(self, item: Object) -> Offer:
+    def read(self, item: Object) -> PoolSettings:
         spec = item["spec"]
         length = int(spec.get("allocationPrefixLength") or BLOCK_LENGTH)
         if not 0 < length <= Family.V6.bits:
@@ -194,7 +194,7 @@ class PrefixPool(_ClusterApiPool):
             notes.append("each claim gets a single address. An InClusterIPPool is better suited for that")
             if any(meeting(span.ranges, addresses) for addresses in gateway):
                 notes.append("a claim can get the address of the gateway. Add it to excludedPrefixes")
-        return Offer(spans=(span,), block=1 << (Family.V6.bits - length), notes=tuple(notes))
+        return PoolSettings(spans=(span,), block=1 << (Family.V6.bits - length), notes=tuple(notes))
 
     def _free_count(self, counts: Counts) -> int:
         return max(0, counts.total - counts.used - counts.shared + counts.outside)
@@ -220,7 +220,7 @@ def _parse_ranges(
         ValueError: there are no entries, an entry is invalid, the families are mixed, or the family is not
             `only`.
     """
-    found: dict[Family, list[Range]] = {}
+    by_family: dict[Family, list[Range]] = {}
     for text in texts:
         try:
             head, slash, length = text.partition("/")
@@ -231,13 +231,15 @@ def _parse_ranges(
                 family, addresses = parse_range(text)
         except ValueError as error:
             raise ValueError(f"{field}: {error}") from None
-        found.setdefault(family, []).append(addresses)
-    if only and found.keys() - {only}:
+        by_family.setdefault(family, []).append(addresses)
+    if only and by_family.keys() - {only}:
         raise ValueError(f"{field}: expected IPv{only}, as in the rest of the pool")
-    if len(found) != 1:
-        detail = "a pool has either IPv4 or IPv6. Use a pool for each" if found else "expected at least one"
+    if len(by_family) != 1:
+        detail = (
+            "a pool has either IPv4 or IPv6. Use a pool for each" if by_family else "expected at least one"
+        )
         raise ValueError(f"{field}: {detail}")
-    family, ranges = found.popitem()
+    family, ranges = by_family.popitem()
     return family, union(ranges)
 
 

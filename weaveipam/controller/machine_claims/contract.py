@@ -79,7 +79,7 @@ class ClaimFailure(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Offer:
+class PoolSettings:
     """The parsed spec of a pool object: the addresses that it offers, and how it assigns them."""
 
     spans: Sequence[Span]
@@ -88,9 +88,9 @@ class Offer:
     """The number of addresses that each claim gets, a power of two."""
     is_random: bool = False
     """Whether claims get a random address from the first span with a free one, instead of the lowest."""
-    kept: Mapping[str, AddressRange] = field(default_factory=dict)
+    preallocated: Mapping[str, AddressRange] = field(default_factory=dict)
     """The preallocated addresses, by the name of the only claim that can get each."""
-    flaws: tuple[str, ...] = ()
+    errors: tuple[str, ...] = ()
     """Messages about invalid settings. The pool ignores those settings, and otherwise works."""
     notes: tuple[str, ...] = ()
     """Warnings about settings that are allowed, but may surprise the user."""
@@ -204,7 +204,7 @@ class PoolFormat(ABC):
     """Whether a deleted claim keeps its address until other controllers have removed their finalizers."""
 
     @abstractmethod
-    def read(self, item: Object) -> Offer:
+    def read(self, item: Object) -> PoolSettings:
         """
         Parses a pool object.
 

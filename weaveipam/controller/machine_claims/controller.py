@@ -112,9 +112,8 @@ class MachineClaims:
         for pool in tuple(self._pools.all.values()):
             if pool.item is None:  # a backup can restore address objects before their pool
                 self._assign_address_space(pool, None)
-        await self._controller.retry_until_success(
-            self._allocations.refresh_pools
-        )  # the daemon may be starting
+        # The daemon may still be starting.
+        await self._controller.retry_until_success(self._allocations.refresh_pools)
         try:
             await self._allocations.sync_pools()
         except DaemonError as error:  # one rejected pool must not block the claims of the others

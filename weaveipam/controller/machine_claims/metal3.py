@@ -23,9 +23,9 @@ from weaveipam.controller.machine_claims.contract import (
     ClaimFormat,
     ClaimProblem,
     Counts,
-    Offer,
     PoolFormat,
     PoolKey,
+    PoolSettings,
     owner_reference,
 )
 from weaveipam.kube.client import Kind, Object
@@ -103,8 +103,8 @@ class Metal3Claims(ClaimFormat):
         problem = failure.problem
         if problem is ClaimProblem.OUT_OF_RANGE and self.requested(claim):
             problem = ClaimProblem.IN_USE  # the OUT_OF_RANGE message is about preallocated addresses
-        known = _MESSAGES.get(problem)
-        return {"errorMessage": f"{known}: {failure.message}" if known else failure.message}
+        summary = _MESSAGES.get(problem)
+        return {"errorMessage": f"{summary}: {failure.message}" if summary else failure.message}
 
 
 class Metal3Pool(PoolFormat):
@@ -123,7 +123,7 @@ class Metal3Pool(PoolFormat):
     lists_holders = True
     waits_for_others = True
 
-    def read(self, item: Object) -> Offer:
+    def read(self, item: Object) -> PoolSettings:
         """
         Parses an IPPool, skipping invalid ranges.
 
@@ -131,13 +131,19 @@ class Metal3Pool(PoolFormat):
         """
         spec = item["spec"]
         spans, problems, notes = _parse_spans(spec)
-        kept = dict(_parse_preallocations(spec, problems))
-        for text, is_accepted in _check_preallocations(spec, spans, kept):
+        preallocated = dict(_parse_preallocations(spec, problems))
+        for text, is_accepted in _check_preallocations(spec, spans, preallocated):
             (notes if is_accepted else problems).append(text)
         if problems and not spans:
             raise ValueError("; ".join(problems))
         is_random = spec.get("allocationStrategy") == "random"
-        return Offer(spans=spans, is_random=is_random, kept=kept, flaws=tuple(problems), notes=tuple(notes))
+        return PoolSettings(
+            spans=spans,
+            is_random=is_random,
+            preallocated=preallocated,
+            errors=tuple(problems),
+            notes=tuple(notes),
+        )
 
     def status(self, item: Object, counts: Counts, now: datetime) -> dict[str, Any]:
         """Returns a status that lists the addresses in use, by claim name."""
@@ -187,11 +193,11 @@ class _EmptyRangeError(ValueError):
 
 
 def _check_preallocations(
-    spec: Mapping[str, Any], spans: Sequence[Span], kept: Mapping[str, AddressRange]
+    spec: Mapping[str, Any], spans: Sequence[Span], preallocated: Mapping[str, AddressRange]
 ) -> Iterator[tuple[str, bool]]:
     """Yields a message for each duplicate or out-of-range preallocation, and whether Metal3 accepts it."""
     claims: dict[AddressRange, str] = {}
-    for claim, ip in kept.items():
+    for claim, ip in preallocated.items():
         text = f"preAllocations.{claim}: {ip.address}"
         if ip in claims:
             yield f"{text} is also preallocated to {claims[ip]}. Choose another address", False
@@ -210,12 +216,12 @@ def _is_accepted_by_metal3(entry: Mapping[str, Any], ip: AddressRange) -> bool:
     try:
         start = parse_address(entry["start"]) if entry.get("start") else (family, 0)
         end = parse_address(entry["end"]) if entry.get("end") else (family, family.size)
-        other, _, net = (
+        subnet_family, _, net = (
             _parse_subnet(entry["subnet"]) if entry.get("subnet") else (family, 0, Range(0, family.size))
         )
     except ValueError:
         return False
-    return other is family and address in net and start <= (family, address) <= end
+    return subnet_family is family and address in net and start <= (family, address) <= end
 
 
 def _referenced_name(item: Object, key: str) -> str:
@@ -281,8 +287,8 @@ def _parse_range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
         family, first, net = _parse_subnet(entry["subnet"])
     elif "start" in values:
         family, first = values["start"]
-        short = min(length or _OPEN_RANGE_LENGTHS[family], _OPEN_RANGE_LENGTHS[family])
-        net = _subnet_of(family, first, short) if "end" not in values else Range(0, family.size)
+        open_length = min(length or _OPEN_RANGE_LENGTHS[family], _OPEN_RANGE_LENGTHS[family])
+        net = _subnet_of(family, first, open_length) if "end" not in values else Range(0, family.size)
     else:
         text = "start and subnet are missing. Add one of them"
         raise _EmptyRangeError(text) if "end" in values else ValueError(text)

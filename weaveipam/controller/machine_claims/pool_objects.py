@@ -55,7 +55,7 @@ class PoolReconciler:
         pools: ClaimPools,
         allocations: DaemonAllocations,
         clusters: Informer | None,
-        locate: Callable[[ClaimPool, Object], None],
+        assign_address_space: Callable[[ClaimPool, Object], None],
     ) -> None:
         self.form = form
         self.informer = controller.informer(Source(form.kind))
@@ -65,7 +65,7 @@ class PoolReconciler:
         self._pools = pools
         self._allocations = allocations
         self._clusters = clusters
-        self._locate = locate
+        self._assign_address_space = assign_address_space
         self._moved: set[Key] = set()
         """Pools whose address space has changed, until the daemons have added their ranges to the new one."""
         controller.watch(self.informer, self.queue.add)
@@ -80,8 +80,8 @@ class PoolReconciler:
     def read_all(self) -> None:
         """Loads all pool objects when the controller starts. The daemons may not have their addresses yet."""
         for key, item in self.informer.objects.items():
-            self._locate(self._pool(key), item)
-            self._pools.note(self._pool(key), item, *refusals.parse_offer(self.form, item))
+            self._assign_address_space(self._pool(key), item)
+            self._pools.note(self._pool(key), item, *refusals.parse_settings(self.form, item))
 
     def _cluster_changed(self, cluster: Key) -> None:
         """Enqueues the pools of a Cluster that do not yet have its labels and owner reference."""
@@ -110,7 +110,7 @@ class PoolReconciler:
             await self._allocations.sync_pools()
             return DONE
         network = pool.network
-        self._locate(pool, item)
+        self._assign_address_space(pool, item)
         if network != pool.network:
             self._moved.add(key)
         if "deletionTimestamp" in item["metadata"]:
@@ -122,26 +122,26 @@ class PoolReconciler:
         item = await self.informer.write_metadata(item, self._metadata(item))
         if pool.item is None:
             self._pools.note(pool, item, error="the cluster does not have the addresses of the pool yet")
-        offer, error = refusals.parse_offer(self.form, item)
+        settings, error = refusals.parse_settings(self.form, item)
         refusal, pending = "", None
-        if offer != pool.offer or key in self._moved:
+        if settings != pool.settings or key in self._moved:
             # The daemons must have the new addresses before claims can get them.
-            pool.pending_offer = offer
+            pool.pending_settings = settings
             try:
                 await self._allocations.sync_pools()
                 self._moved.discard(key)
             except RefusedError as refused:
                 reason, why, _ = refusal_of(refused)
-                refusal, offer = f"the cluster cannot accept the addresses yet: {why}", pool.offer
+                refusal, settings = f"the cluster cannot accept the addresses yet: {why}", pool.settings
                 pending = (
                     pending_change_condition(why)
-                    if reason == NOT_READY_REASON and offer.spans and not error
+                    if reason == NOT_READY_REASON and settings.spans and not error
                     else None
                 )
             finally:
-                pool.pending_offer = None
-        is_new = offer != pool.offer
-        self._pools.note(pool, item, offer, error or ("" if offer.spans else refusal))
+                pool.pending_settings = None
+        is_new = settings != pool.settings
+        self._pools.note(pool, item, settings, error or ("" if settings.spans else refusal))
         if is_new:
             await self._allocations.sync_pools()  # drops the addresses that the pool no longer offers
         await self._write_status(pool, item, error or refusal, pending)
@@ -178,16 +178,16 @@ def _readiness(pool: ClaimPool, item: Object, error: str) -> Condition:
     """Returns a pool's Ready condition, which says whether claims can get addresses from it."""
     if error:
         return Condition("Ready", is_true=False, reason="NotReady", message=error)
-    if pool.offer.flaws:
-        message = f"{'; '.join(pool.offer.flaws)}. Claims get the other addresses"
+    if pool.settings.errors:
+        message = f"{'; '.join(pool.settings.errors)}. Claims get the other addresses"
         return Condition("Ready", is_true=False, reason="Incomplete", message=message)
     if not pool.free_list.total:
-        message = "; ".join(pool.offer.notes) or "the pool has no addresses. Add some"
+        message = "; ".join(pool.settings.notes) or "the pool has no addresses. Add some"
         return Condition("Ready", is_true=False, reason="Empty", message=message)
     message = "claims get addresses of this pool"
-    if pool.offer.notes:
-        message += f". Note: {'; '.join(pool.offer.notes)}"
-    if pool.shared:
+    if pool.settings.notes:
+        message += f". Note: {'; '.join(pool.settings.notes)}"
+    if pool.used_by_neighbours:
         message += f". {refusals.overlap_message(pool)}"
     if pool.outside:
         ips = [use.ip for use in pool.addresses.values() if pool.free_list.span_of(use.ip) is None]

@@ -24,7 +24,7 @@ from typing import NamedTuple, TypeAlias
 from ring.address import Family, Range, union
 from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant, ClaimQueue
-from weaveipam.controller.machine_claims.contract import Counts, Offer, PoolFormat, PoolKey, is_paused
+from weaveipam.controller.machine_claims.contract import Counts, PoolFormat, PoolKey, PoolSettings, is_paused
 from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
@@ -54,9 +54,9 @@ class ClaimPool:
         """The pool object, or None if it does not exist."""
         self.network = DEFAULT_NETWORK
         """The daemons' network for the pool's address space."""
-        self.offer = Offer(spans=())
+        self.settings = PoolSettings(spans=())
         """The pool's current settings, as parsed from its spec."""
-        self.pending_offer: Offer | None = None
+        self.pending_settings: PoolSettings | None = None
         """The pool's new settings, while their addresses are being added to the daemons."""
         self.error = ""
         """Why the pool cannot assign addresses. Empty if it can."""
@@ -64,13 +64,13 @@ class ClaimPool:
         self.addresses: dict[Holder, UsedAddress] = {}
         self.outside = 0
         """How many of the entries in `addresses` are outside the pool's ranges."""
-        self.taking: dict[Claimant, AddressRange] = {}
+        self.in_flight: dict[Claimant, AddressRange] = {}
         """The address that is being allocated or released for each claim."""
         self.blocked: dict[AddressRange, None] = {}
         """Addresses that are in use elsewhere, although no address object of this pool has them."""
         self.neighbours: dict[ClaimPool, None] = {}
         """The other pools in the same address space that overlap this pool."""
-        self.shared: Counter[ClaimPool] = Counter()
+        self.used_by_neighbours: Counter[ClaimPool] = Counter()
         """
         How many of this pool's addresses each neighbour uses.
 
@@ -86,7 +86,7 @@ class ClaimPool:
         return Topic("address", (self.key, ip))
 
     @property
-    def is_open(self) -> bool:
+    def can_assign(self) -> bool:
         """Whether the pool can assign addresses."""
         return self.item is not None and "deletionTimestamp" not in self.item["metadata"] and not self.error
 
@@ -97,7 +97,7 @@ class ClaimPool:
             uses = sorted(self.addresses.values(), key=lambda use: use.claim)
             return {use.claim: use.ip.address for use in uses}
 
-        elsewhere = {ip for other in self.shared for ip in other.ips()}
+        elsewhere = {ip for other in self.used_by_neighbours for ip in other.ips()}
         if elsewhere:
             elsewhere -= {use.ip for use in self.addresses.values()}
         shared = sum(self.free_list.span_of(ip) is not None for ip in elsewhere)
@@ -105,9 +105,9 @@ class ClaimPool:
 
     def ips(self) -> list[AddressRange]:
         """Returns the pool's used and in-flight addresses."""
-        return [*(use.ip for use in self.addresses.values()), *self.taking.values()]
+        return [*(use.ip for use in self.addresses.values()), *self.in_flight.values()]
 
-    def offers(self, ip: AddressRange) -> bool:
+    def is_free(self, ip: AddressRange) -> bool:
         """Returns whether an address is in the pool, free, and not preallocated."""
         return (
             bool(self.free_list.span_of(ip))
@@ -161,24 +161,26 @@ class ClaimPools:
             self.all[key] = ClaimPool(form, key)
         return self.all[key]
 
-    def note(self, pool: ClaimPool, item: Object | None, offer: Offer | None = None, error: str = "") -> None:
+    def note(
+        self, pool: ClaimPool, item: Object | None, settings: PoolSettings | None = None, error: str = ""
+    ) -> None:
         """
         Records the current state of a pool object, and enqueues the claims that may now get an address.
 
         Args:
             pool: The pool to update.
             item: The pool object, or None if it has been deleted.
-            offer: The pool's settings, or None to keep the current ones.
+            settings: The pool's settings, or None to keep the current ones.
             error: Why the pool cannot assign addresses. Empty if it can.
         """
         before = _state(pool)
         pool.item, pool.error = item, error
         if item is None:
-            offer = Offer(spans=())
+            settings = PoolSettings(spans=())
             for claimant in tuple(pool.waiting.ages):
                 self.enqueue(claimant)
-        if offer is not None and offer != pool.offer:
-            self._rebuild(pool, offer)
+        if settings is not None and settings != pool.settings:
+            self._rebuild(pool, settings)
             self._wake(pool.topic)
         elif _state(pool) != before:
             self._wake(pool.topic)
@@ -190,49 +192,53 @@ class ClaimPools:
             self._decrement_use(pool.network, use.ip)
             self._used[network, use.ip] += 1
         pool.network = network
-        self._rebuild(pool, pool.offer)
+        self._rebuild(pool, pool.settings)
         self._wake(pool.topic)
         self._advance_queue(pool)
 
-    def _rebuild(self, pool: ClaimPool, offer: Offer) -> None:
+    def _rebuild(self, pool: ClaimPool, settings: PoolSettings) -> None:
         """Applies new settings to a pool, and recomputes its free list and its neighbours."""
-        ips, before = pool.ips(), pool.neighbours
-        for other in before:
+        ips, old_neighbours = pool.ips(), pool.neighbours
+        for other in old_neighbours:
             del other.neighbours[pool]
             for ip in ips:
-                self._unshare(other, pool, ip)
-        rng = self._rng if offer.is_random else None
-        pool.offer, pool.neighbours, pool.shared, pool.blocked = offer, {}, Counter(), {}
-        pool.free_list = FreeList(offer.spans, block=offer.block, kept=offer.kept.values(), rng=rng)
+                self._release_for_neighbour(other, pool, ip)
+        rng = self._rng if settings.is_random else None
+        pool.settings, pool.neighbours, pool.used_by_neighbours, pool.blocked = settings, {}, Counter(), {}
+        pool.free_list = FreeList(
+            settings.spans, block=settings.block, reserved=settings.preallocated.values(), rng=rng
+        )
         for ip in ips:
             pool.free_list.hold(ip)
         pool.outside = sum(pool.free_list.span_of(use.ip) is None for use in pool.addresses.values())
-        ranges = [(span.family, addresses) for span in offer.spans for addresses in span.ranges]
+        ranges = [(span.family, addresses) for span in settings.spans for addresses in span.ranges]
         for other in self.all.values():
             is_same_space = other is not pool and other.network == pool.network
             if is_same_space and any(other.free_list.meets(*addresses) for addresses in ranges):
                 pool.neighbours[other] = other.neighbours[pool] = None
                 for ip in ips:
-                    self._share(other, pool, ip)
+                    self._hold_for_neighbour(other, pool, ip)
                 for ip in other.ips():
-                    self._share(pool, other, ip)
-        for other in before:
+                    self._hold_for_neighbour(pool, other, ip)
+        for other in old_neighbours:
             self._advance_queue(other)
-        for claimant in [claimant for claimant in pool.waiting.ages if claimant.key[1] in offer.kept]:
+        for claimant in [
+            claimant for claimant in pool.waiting.ages if claimant.key[1] in settings.preallocated
+        ]:
             self.enqueue(claimant)  # it has a preallocated address now, so it need not wait
 
     def ranges(self) -> dict[str, AddressSet]:
         """Returns all pool ranges, plus used addresses outside them, by network. The daemons need both."""
-        found: dict[str, dict[Family, list[Range]]] = {}
+        by_network: dict[str, dict[Family, list[Range]]] = {}
         for pool in self.all.values():
-            spans = (*pool.offer.spans, *(pool.pending_offer.spans if pool.pending_offer else ()))
+            spans = (*pool.settings.spans, *(pool.pending_settings.spans if pool.pending_settings else ()))
             ranges = [(span.family, addresses) for span in spans for addresses in span.ranges]
             ranges += [use.ip for use in pool.addresses.values()] if pool.outside else ()
             for family, addresses in ranges:
-                found.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
+                by_network.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
         return {
             network: {family: union(ranges) for family, ranges in families.items()}
-            for network, families in found.items()
+            for network, families in by_network.items()
         }
 
     def use(self, pool: ClaimPool, holder: Holder, use: UsedAddress) -> None:
@@ -269,18 +275,18 @@ class ClaimPools:
             self.block(pool, ip)  # it is used through another pool, which no longer contains it
         return ip
 
-    def take(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> None:
+    def begin_in_flight(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> None:
         """Marks an address as in flight for a claim, so that no other claim chooses it."""
-        pool.taking[claimant] = ip
+        pool.in_flight[claimant] = ip
         self._hold(pool, ip)
 
-    def end_take(self, pool: ClaimPool, claimant: Claimant) -> None:
+    def end_in_flight(self, pool: ClaimPool, claimant: Claimant) -> None:
         """
         Ends a claim's in-flight operation, if it has one.
 
         The address becomes free, unless an address object has been created for it in the meantime.
         """
-        ip = pool.taking.pop(claimant, None)
+        ip = pool.in_flight.pop(claimant, None)
         if ip is not None:
             self._release(pool, ip)
 
@@ -303,30 +309,30 @@ class ClaimPools:
         """Holds an address in the free lists of a pool and its neighbours."""
         pool.free_list.hold(ip)
         for other in pool.neighbours:
-            self._share(other, pool, ip)
+            self._hold_for_neighbour(other, pool, ip)
 
     def _release(self, pool: ClaimPool, ip: AddressRange) -> None:
         """Undoes `_hold`, and enqueues the claims that can get the address."""
         pool.free_list.release(ip)
         for other in pool.neighbours:
-            self._unshare(other, pool, ip)
+            self._release_for_neighbour(other, pool, ip)
         self._wake(pool.topic_of(ip))
         for changed in (pool, *pool.neighbours):
             self._advance_queue(changed)
 
-    def _share(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
+    def _hold_for_neighbour(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
         """Records in `pool` that its neighbour `user` is using an address."""
         if pool.free_list.meets(*ip):
             pool.free_list.hold(ip)
-            pool.shared[user] += 1
+            pool.used_by_neighbours[user] += 1
             self._usage_changed(pool)
 
-    def _unshare(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
+    def _release_for_neighbour(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
         if pool.free_list.meets(*ip):
             pool.free_list.release(ip)
-            pool.shared[user] -= 1
-            if not pool.shared[user]:
-                del pool.shared[user]
+            pool.used_by_neighbours[user] -= 1
+            if not pool.used_by_neighbours[user]:
+                del pool.used_by_neighbours[user]
             self._usage_changed(pool)
             self._wake(pool.topic_of(ip))
 
@@ -336,7 +342,7 @@ class ClaimPools:
             self.leave(age.claimant)
         self._queued_in[age.claimant] = pool
         self._preferred.pop(age.claimant, None)
-        if preferred and pool.offers(preferred):
+        if preferred and pool.is_free(preferred):
             self._preferred[age.claimant] = pool.network, preferred
         pool.waiting.join(age)
 
@@ -358,10 +364,10 @@ class ClaimPools:
             return False  # the claim has just been deleted
         if (pool.network, ip) in self._preferred.values():
             return False  # the claim that prefers this address is about to take it
-        competing = (pool, *(other for other in pool.neighbours if other.offers(ip)))
+        competing = (pool, *(other for other in pool.neighbours if other.is_free(ip)))
         # Older claims can take no more addresses from a pool than it has free.
         return (
-            sum(min(other.waiting.before(age, other.taking), other.free_list.free) for other in competing)
+            sum(min(other.waiting.before(age, other.in_flight), other.free_list.free) for other in competing)
             < pool.free_list.free
         )
 
@@ -376,7 +382,7 @@ class ClaimPools:
 
     def _advance_queue(self, pool: ClaimPool) -> None:
         """Enqueues the sleeping claims for which the pool has free addresses."""
-        while pool.is_open and (claimant := pool.waiting.wake(pool.free_list.free, pool.taking)):
+        while pool.can_assign and (claimant := pool.waiting.wake(pool.free_list.free, pool.in_flight)):
             self.enqueue(claimant)
 
 

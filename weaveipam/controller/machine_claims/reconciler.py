@@ -198,9 +198,8 @@ class ClaimReconciler:
         """Assigns an address to a claim, or reports why it cannot get one."""
         finalizer = pool.form.claim_finalizers[self._form.name]
         claim = await self._claims.write_finalizer(claim, finalizer, present=True)
-        if paused := await self._check_paused(
-            claim, pool
-        ):  # the pool and its Cluster may have appeared meanwhile
+        # Check again, because the pool and its Cluster may have appeared during the write.
+        if paused := await self._check_paused(claim, pool):
             self._pools.leave(claimant)
             return paused
         if address := self._addresses.of(claimant.key):
@@ -272,25 +271,27 @@ class ClaimReconciler:
         Returns None if the claim has to wait, because older claims are about to take the free addresses.
         """
         pools = self._pools
-        wanted = refusals.resolve_required_address(self._form, claim, pool)
-        if isinstance(wanted, ClaimFailure):
-            return wanted._replace(wait_for=[pool.topic])
-        if wanted:
+        required = refusals.resolve_required_address(self._form, claim, pool)
+        if isinstance(required, ClaimFailure):
+            return required._replace(wait_for=[pool.topic])
+        if required:
             pools.leave(claimant)
         else:
             self._join_pool_queue(claimant.key)  # its address object may have just been deleted
-        wanted = await self._reuse_allocation(claimant, pool, wanted) or wanted
-        previous = None if wanted else preferred_address_of(claim)
+        required = await self._reuse_allocation(claimant, pool, required) or required
+        previous = None if required else preferred_address_of(claim)
         if (
             previous
-            and pool.offers(previous)
-            and (address := await self._try_address(claimant, claim, pool, previous, is_choice=False))
+            and pool.is_free(previous)
+            and (
+                address := await self._try_address(claimant, claim, pool, previous, can_choose_another=False)
+            )
         ):
             return address
-        began = self._clock.now()
-        while self._clock.now() < began + ATTEMPTS_TIMEOUT_S:
+        started_at = self._clock.now()
+        while self._clock.now() < started_at + ATTEMPTS_TIMEOUT_S:
             unavailable = self._allocations.unavailable(pool.network)
-            next_ip = wanted or pools.next(pool, unavailable.ranges)
+            next_ip = required or pools.next(pool, unavailable.ranges)
             if next_ip is None and pool.free_list.free:
                 return ClaimFailure(
                     ClaimProblem.FAILED, f"no free address of {pool.key.name} is available: {unavailable.why}"
@@ -298,16 +299,18 @@ class ClaimReconciler:
             if next_ip is None:
                 pools.sleep(pool, claimant)
                 return refusals.exhausted_failure(pool)
-            if wanted and pool.free_list.is_held(wanted):
-                return refusals.in_use_failure(pool, wanted)
-            if not wanted and not pools.has_turn(pool, claimant, next_ip):
+            if required and pool.free_list.is_held(required):
+                return refusals.in_use_failure(pool, required)
+            if not required and not pools.has_turn(pool, claimant, next_ip):
                 return None
-            if address := await self._try_address(claimant, claim, pool, next_ip, is_choice=not wanted):
+            if address := await self._try_address(
+                claimant, claim, pool, next_ip, can_choose_another=not required
+            ):
                 return address
         raise RetryError
 
     async def _reuse_allocation(
-        self, claimant: Claimant, pool: ClaimPool, wanted: AddressRange | None
+        self, claimant: Claimant, pool: ClaimPool, required: AddressRange | None
     ) -> AddressRange | None:
         """
         Returns the address that an earlier attempt allocated without creating the address object, if any.
@@ -316,24 +319,30 @@ class ClaimReconciler:
         released and the result is None.
         """
         key = key_for(*claimant)
-        if held := self._allocations.first(key):
-            is_free = pool.free_list.span_of(held.ip) and not pool.free_list.is_held(held.ip)
-            if is_free and held.is_at(wanted or held.ip, pool.network):
-                return held.ip
+        if allocation := self._allocations.first(key):
+            is_free = pool.free_list.span_of(allocation.ip) and not pool.free_list.is_held(allocation.ip)
+            if is_free and allocation.is_at(required or allocation.ip, pool.network):
+                return allocation.ip
             await self._allocations.release(key)
         return None
 
     async def _try_address(
-        self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange, *, is_choice: bool
+        self,
+        claimant: Claimant,
+        claim: Object,
+        pool: ClaimPool,
+        ip: AddressRange,
+        *,
+        can_choose_another: bool,
     ) -> Object | ClaimFailure | None:
         """
         Tries to assign one address to a claim. Returns None if the caller should try another address.
 
-        `is_choice` says whether any other free address would do. If so, an unavailable address is skipped
-        instead of being reported as a failure.
+        If `can_choose_another` is true, an unavailable address is skipped instead of being reported as a
+        failure.
         """
         pools = self._pools
-        pools.take(pool, claimant, ip)
+        pools.begin_in_flight(pool, claimant, ip)
         try:
             key = key_for(self._form.name, claimant.key)
             await self._allocations.allocate(key, ip, network=pool.network)
@@ -342,7 +351,7 @@ class ClaimReconciler:
             pools.block(pool, ip)
             return None
         except RefusedError as error:
-            if is_choice and isinstance(error, UnavailableError):
+            if can_choose_another and isinstance(error, UnavailableError):
                 return None
             return ClaimFailure(ClaimProblem.FAILED, f"the daemon cannot allocate {ip}: {error}")
         except (InvalidError, ForbiddenError) as error:
@@ -351,7 +360,7 @@ class ClaimReconciler:
                 str(error),
             )
         finally:
-            pools.end_take(pool, claimant)
+            pools.end_in_flight(pool, claimant)
         if address is None:
             name = pool.form.address_name(pool.item, claim, ip) if pool.item else ""
             message = f"another claim has the {self._form.addresses.name} {name}. Delete that object"
@@ -361,18 +370,18 @@ class ClaimReconciler:
     async def _finalize(self, claim: Object, pool: ClaimPool) -> Result:
         """Releases the address of a deleted claim, and removes the claim's finalizer."""
         metadata = claim["metadata"]
-        own = pool.form.claim_finalizers[self._form.name]
-        others = {*(metadata.get("finalizers") or ())} - {own, *_KUBERNETES_FINALIZERS}
+        our_finalizer = pool.form.claim_finalizers[self._form.name]
+        others = {*(metadata.get("finalizers") or ())} - {our_finalizer, *_KUBERNETES_FINALIZERS}
         if pool.form.waits_for_others and others:
             return DONE
-        if pool.is_open and pool.offer.grace_s and self._addresses.of(key_of(claim)):
+        if pool.can_assign and pool.settings.grace_s and self._addresses.of(key_of(claim)):
             deleted_at = datetime.fromisoformat(metadata["deletionTimestamp"])
-            left_s = pool.offer.grace_s - (self._clock.wall() - deleted_at).total_seconds()
+            left_s = pool.settings.grace_s - (self._clock.wall() - deleted_at).total_seconds()
             if left_s > 0:
                 return Result(left_s, [pool.topic])
         if await self._release_address(key_of(claim), pool):
             with suppress(NotFoundError):
-                await self._claims.write_finalizer(claim, own, present=False)
+                await self._claims.write_finalizer(claim, our_finalizer, present=False)
         return DONE
 
     async def _release_address(self, key: Key, pool: ClaimPool) -> bool:
@@ -383,8 +392,9 @@ class ClaimReconciler:
         when the object is finally deleted.
         """
         claimant, item = Claimant(self._form.name, key), self._addresses.of(key)
-        if held := self._allocations.first(key_for(*claimant)):
-            self._pools.take(pool, claimant, held.ip)  # hold the address until the daemon has released it
+        if allocation := self._allocations.first(key_for(*claimant)):
+            # No other claim may choose the address until the daemon has released it.
+            self._pools.begin_in_flight(pool, claimant, allocation.ip)
         try:
             if item is not None and not await self._addresses.delete(item, pool.form):
                 return False
@@ -392,7 +402,7 @@ class ClaimReconciler:
         except RefusedError as error:  # a daemon is unreachable, so the next resync releases the address
             self._manager.log.daemon_failed(error)
         finally:
-            self._pools.end_take(pool, claimant)
+            self._pools.end_in_flight(pool, claimant)
         return True
 
     async def _clean_up_orphan(self, key: Key) -> Result:

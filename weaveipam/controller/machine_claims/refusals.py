@@ -15,14 +15,14 @@ from weaveipam.controller.machine_claims.contract import (
     ClaimFailure,
     ClaimFormat,
     ClaimProblem,
-    Offer,
     PoolFormat,
+    PoolSettings,
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool
 from weaveipam.kube.client import Object
 
 
-def parse_offer(form: PoolFormat, item: Object) -> tuple[Offer, str]:
+def parse_settings(form: PoolFormat, item: Object) -> tuple[PoolSettings, str]:
     """
     Parses a pool object.
 
@@ -31,7 +31,7 @@ def parse_offer(form: PoolFormat, item: Object) -> tuple[Offer, str]:
     try:
         return form.read(item), ""
     except (ValueError, KeyError, TypeError) as error:
-        return Offer(spans=()), invalid_pool_message(form, item, error)
+        return PoolSettings(spans=()), invalid_pool_message(form, item, error)
 
 
 def invalid_pool_message(form: PoolFormat, item: Object, *problems: object) -> str:
@@ -59,9 +59,9 @@ def resolve_required_address(
     name = f"{pool.key.kind} {pool.key.name}"
     if pool.item is None:
         return ClaimFailure(ClaimProblem.POOL_MISSING, f"there is no {name}. Create it")
-    if not pool.is_open:
+    if not pool.can_assign:
         return ClaimFailure(ClaimProblem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
-    preallocated = pool.offer.kept.get(claim["metadata"]["name"])
+    preallocated = pool.settings.preallocated.get(claim["metadata"]["name"])
     try:
         requested = parse_requested_address(form, claim)
     except ValueError as error:
@@ -80,10 +80,10 @@ def resolve_required_address(
 def exhausted_failure(pool: ClaimPool) -> ClaimFailure:
     """Returns the failure for a claim whose pool has no free address."""
     name, total = f"pool {pool.key.name}", pool.free_list.total
-    reasons = [overlap_message(pool)] if pool.shared else []
+    reasons = [overlap_message(pool)] if pool.used_by_neighbours else []
     if pool.blocked:
         reasons.append(f"{_as_subject(pool.blocked)} in use or excluded elsewhere, for example by pods")
-    if any(not pool.free_list.is_held(ip) for ip in pool.offer.kept.values()):
+    if any(not pool.free_list.is_held(ip) for ip in pool.settings.preallocated.values()):
         reasons.append("It keeps addresses for other claims")
     state = (
         f"{name} has no address for this claim" if reasons else f"{name} is full ({total} of {total} in use)"
@@ -94,7 +94,7 @@ def exhausted_failure(pool: ClaimPool) -> ClaimFailure:
 
 def in_use_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Returns the failure for a claim that needs a specific address that is in use."""
-    users = [other for other in pool.shared if ip in other.ips()]
+    users = [other for other in pool.used_by_neighbours if ip in other.ips()]
     through = f" through {_format_pools(users)}" if users else ""
     message = f"{ip} is in use{through}. The claim gets it as soon as it is free"
     # Also wait for the pool's topic, because the pool may later preallocate another address for the claim.
@@ -104,7 +104,7 @@ def in_use_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
 def overlap_message(pool: ClaimPool) -> str:
     """Returns the message for a pool whose addresses are in use through at least one other pool."""
     return (
-        f"Addresses of this pool are in use through {_format_pools(pool.shared)}. "
+        f"Addresses of this pool are in use through {_format_pools(pool.used_by_neighbours)}. "
         f"If that is another network, give one of the pools the annotation {ANNOTATION}=NAME"
     )
 
@@ -118,9 +118,9 @@ def _format_pools(pools: Iterable[ClaimPool]) -> str:
     return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}"
 
 
-def addresses_outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
+def addresses_outside(settings: PoolSettings, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
     """Returns those of the given addresses that are outside a pool's ranges, sorted."""
-    free_list = FreeList(offer.spans, block=offer.block)
+    free_list = FreeList(settings.spans, block=settings.block)
     return tuple(sorted({ip for ip in ips if free_list.span_of(ip) is None}))
 
 

@@ -41,7 +41,7 @@ class Agenda:
     """The reconciliation state of the IPPrefixes and IPClaims of one network instance."""
 
     due: set[ObjectRef] = field(default_factory=set)
-    held: dict[ObjectRef, Holding] = field(default_factory=dict)
+    holdings: dict[ObjectRef, Holding] = field(default_factory=dict)
     """The prefix or address that each object currently holds."""
     waiting: dict[Reason, set[ObjectRef]] = field(default_factory=dict)
     """The rejected objects, by the reason for the rejection."""
@@ -50,19 +50,19 @@ class Agenda:
     exhausted: set[ObjectRef] = field(default_factory=set)
     """The objects that found no free space, and have not changed since."""
     revision: str = ""
-    """The revision of the instance's prefixes when `held` was last compared with the daemons."""
-    settled: Hashable = None
+    """The revision of the instance's prefixes when `holdings` was last compared with the daemons."""
+    applied_version: Hashable = None
     """The resourceVersion of the NetworkInstance that was last applied."""
-    entered_at: float = 0.0
+    changed_at: float = 0.0
     """When an object was last created or changed."""
     paused_at: float | None = None
     """When the current pause began (see `pause_s`), or None if there is none."""
-    is_unsorted: bool = False
+    needs_sorting: bool = False
     """Whether the due objects must be sorted again, because waiting objects may now succeed."""
 
     def enter(self, ref: ObjectRef, now: float) -> None:
         """Marks a new or changed object as due."""
-        self.entered_at = now
+        self.changed_at = now
         self.due.add(ref)
         self.exhausted.discard(ref)
 
@@ -74,7 +74,7 @@ class Agenda:
         the other objects of the same `kubectl apply` arrive, which may request that space explicitly.
         """
         since = now if self.paused_at is None else self.paused_at
-        remaining_s = max(0, min(self.entered_at + QUIET_S, since + QUIET_MAX_S) - now) if takes_space else 0
+        remaining_s = max(0, min(self.changed_at + QUIET_S, since + QUIET_MAX_S) - now) if takes_space else 0
         self.paused_at = since if remaining_s else None
         return remaining_s
 
@@ -83,7 +83,7 @@ class Agenda:
         for reason in reasons:
             if woken := self.waiting.pop(reason, None):
                 self.due |= woken
-                self.is_unsorted = True
+                self.needs_sorting = True
 
     def note(self, ref: ObjectRef, holding: Holding | None, refusal: Reason | None = None) -> None:
         """
@@ -93,11 +93,11 @@ class Agenda:
         """
         for refs in self.waiting.values():
             refs.discard(ref)
-        before = self.held.pop(ref, None)
+        before = self.holdings.pop(ref, None)
         if before is not None and (holding is None or holding.prefix != before.prefix):
             self.wake(NEED_SPACE)
         if holding is not None:
-            self.held[ref] = holding
+            self.holdings[ref] = holding
         if refusal is not None:
             self.waiting.setdefault(refusal, set()).add(ref)
         if refusal is Reason.UNAVAILABLE:
@@ -112,7 +112,7 @@ class Agenda:
     @property
     def is_empty(self) -> bool:
         """Whether no object is due, is waiting or holds anything."""
-        return not (self.due or self.held or any(self.waiting.values()))
+        return not (self.due or self.holdings or any(self.waiting.values()))
 
 
 class SortKey(NamedTuple):
@@ -149,9 +149,9 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
         group = 3
     # Within a group, the stages are: prefixes that are known in advance (0), static addresses (1), other
     # prefixes (2) and dynamic addresses (3).
-    known = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
-    if claim.is_prefix and known is not None:
-        return SortKey((group, 0), known.network.prefixlen, age(item))
+    known_prefix = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
+    if claim.is_prefix and known_prefix is not None:
+        return SortKey((group, 0), known_prefix.network.prefixlen, age(item))
     if claim.is_prefix:
         return SortKey((group, 2), 0 if is_waiting else claim.length or 0, age(item))
     return SortKey((group, 1 if claim.static else 3), int(claim.index is None), age(item))

@@ -71,8 +71,8 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
     """
 
     async def are_installed() -> bool:
-        found = await installed_kinds(manager.client, {kind: [kind.version] for kind in KINDS})
-        return len(found) == len(KINDS)
+        installed = await installed_kinds(manager.client, {kind: [kind.version] for kind in KINDS})
+        return len(installed) == len(KINDS)
 
     async def setup(controller: Controller, _are_installed: bool) -> None:
         planner = Planner(manager.daemon)
@@ -203,20 +203,20 @@ class InstanceController:
         if revision == agenda.revision:
             return
         try:
-            stale = set(await self._planner.stale(agenda.held.values()))
+            stale = set(await self._planner.stale(agenda.holdings.values()))
         except PlanError as error:  # an unreachable daemon must not block all claims
             self._log.daemon_failed(error)
-            stale = set(agenda.held.values()) if agenda.revision else set()
-        agenda.due.update(ref for ref, holding in agenda.held.items() if holding in stale)
+            stale = set(agenda.holdings.values()) if agenda.revision else set()
+        agenda.due.update(ref for ref, holding in agenda.holdings.items() if holding in stale)
         agenda.wake()
         agenda.failed.clear()  # if their daemon was removed, they must be served before new claims
-        agenda.revision, agenda.settled = revision, None
+        agenda.revision, agenda.applied_version = revision, None
 
     async def _apply_instance(self, name: InstanceName, agenda: Agenda) -> bool:
         """Applies the NetworkInstance object. Returns False if it does not exist or has not changed."""
         instances = self._informers[INSTANCES]
         item = instances.objects.get(name)
-        if item is None or agenda.settled == item["metadata"]["resourceVersion"]:
+        if item is None or agenda.applied_version == item["metadata"]["resourceVersion"]:
             return False
         try:
             if not objects.is_deleted(item):
@@ -224,7 +224,7 @@ class InstanceController:
                 await self._planner.create_instance(read_instance(item), prune=True)
                 fields = {"prefixes": (item.get("spec") or {}).get("prefixes") or []}
                 item = await instances.write_status(item, objects.ready_status(item, fields))
-                agenda.settled = item["metadata"]["resourceVersion"]
+                agenda.applied_version = item["metadata"]["resourceVersion"]
             elif FINALIZER in item["metadata"]["finalizers"]:
                 await self._planner.delete_instance(name)
                 await instances.write_finalizer(item, FINALIZER, present=False)
@@ -235,21 +235,19 @@ class InstanceController:
         return True
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
-        """
-        Serves the due objects in order. Returns early if the order must be recomputed to include others.
-        """
+        """Serves the due objects in order. Returns early if they must be sorted again."""
         if any(wants_space(self._item(ref)) for ref in agenda.due):
             agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without notifying us
         claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
         no_space: NoSpaceMessages = {}
-        stage, agenda.is_unsorted = None, False
+        stage, agenda.needs_sorting = None, False
         for ref in sorted(
             claims, key=lambda ref: (ref in agenda.failed, sort_key(self._item(ref), claims[ref]))
         ):
             if ref in agenda.failed and agenda.due - agenda.failed:
                 return  # other objects have become due in the meantime
             before, stage = stage, sort_key(self._item(ref), claims[ref]).stage
-            if agenda.is_unsorted and stage != before:
+            if agenda.needs_sorting and stage != before:
                 return
             agenda.due.discard(ref)
             had_failed = bool(agenda.failed)
@@ -271,7 +269,7 @@ class InstanceController:
             raise
         except ApiError as error:
             self._log.api_failed(error)
-            agenda.note(ref, agenda.held.get(ref), Reason.UNAVAILABLE)
+            agenda.note(ref, agenda.holdings.get(ref), Reason.UNAVAILABLE)
         except BaseException:
             agenda.due.add(ref)
             raise
@@ -282,12 +280,12 @@ class InstanceController:
         """Deletes the old claim of a deleted or moved object, and then claims what its `spec` requests."""
         item, informer = self._item(ref), self._informers[ref[0]]
         is_gone = item is None or objects.is_deleted(item)
-        wanted = None if item is None or is_gone else objects.wanted_id(item)
+        wanted_id = None if item is None or is_gone else objects.wanted_id(item)
         claim_id = self._claim_ids.get(ref)
         self._moving.discard(ref)
         try:
-            if claim_id and claim_id.instance == name and (is_gone or wanted not in {None, claim_id}):
-                if item is not None and wanted is not None and wanted.instance != name:
+            if claim_id and claim_id.instance == name and (is_gone or wanted_id not in {None, claim_id}):
+                if item is not None and wanted_id is not None and wanted_id.instance != name:
                     await self._check_move(ref, item, claim_id)
                 await self._planner.delete_claim(*claim_id)
                 del self._claim_ids[ref]
@@ -298,9 +296,9 @@ class InstanceController:
                 if item is not None and ref not in self._claim_ids:
                     await informer.write_finalizer(item, FINALIZER, present=False)
                 return
-            if wanted is not None and self._claim_ids.get(ref, wanted) == wanted:
-                item = await informer.write_metadata(item, objects.claim_metadata(item, wanted))
-                self._claim_ids[ref] = wanted
+            if wanted_id is not None and self._claim_ids.get(ref, wanted_id) == wanted_id:
+                item = await informer.write_metadata(item, objects.claim_metadata(item, wanted_id))
+                self._claim_ids[ref] = wanted_id
             if self._instance_of(ref) != name:
                 agenda.note(ref, None)
                 self._add_to_agenda(*ref)
@@ -322,7 +320,7 @@ class InstanceController:
         self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, no_space: NoSpaceMessages
     ) -> None:
         """Submits an object's claim to the planner, and writes the result to its status."""
-        before = agenda.held.get(ref)
+        before = agenda.holdings.get(ref)
         # If an older claim for the same space has just been rejected, do not submit this one, because it
         # could overtake the older claim if an address has become free since. Both are retried together.
         if before is None and shape_of(claim) in no_space:
@@ -339,11 +337,15 @@ class InstanceController:
             raise
         agenda.note(ref, holding)
         if claim.is_prefix and before != holding:
-            agenda.is_unsorted = True  # `_detect_prefix_changes` wakes the objects that wait for a prefix
+            agenda.needs_sorting = True  # `_detect_prefix_changes` wakes the objects that wait for a prefix
         if claim.static is not None and not claim.is_prefix:  # other claims may start or stop selecting it
             agenda.wake([Reason.NO_PARENT])
             if before is not None:
-                sharing = (other for other, held in agenda.held.items() if held.prefix == before.prefix)
+                sharing = (
+                    other
+                    for other, other_holding in agenda.holdings.items()
+                    if other_holding.prefix == before.prefix
+                )
                 agenda.due.update(other for other in sharing if other != ref)
         await self._writers[ref[0]].report_holding(item, holding)
 
@@ -353,7 +355,7 @@ class InstanceController:
         """Records a rejected claim in the agenda, and in the object's status."""
         if error.reason is Reason.NO_INSTANCE and await self._planner.revision(name) != agenda.revision:
             raise RetryError  # the daemons have just lost their data, so recreate the instance first
-        holding = agenda.held.get(ref)
+        holding = agenda.holdings.get(ref)
         if error.reason is not Reason.UNAVAILABLE:
             try:
                 holding = await look_up_holding(self._planner, self._claim_ids.get(ref))

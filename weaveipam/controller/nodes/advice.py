@@ -58,13 +58,13 @@ class Advice:
                 f"the daemon of {name_of(identity)} is not responding, so no other node can use its "
                 "addresses. " + self._remedies([identity]),
             )
-            for identity in self.plan.on_idle_nodes
-            if identity not in self._fenced
+            for identity in self.plan.on_unresponsive_nodes
+            if identity not in self._being_removed
         }
 
     def unknown_daemon_events(self) -> list[Event]:
         """Returns the event about unreachable daemons that were never seen with a Node object, if any."""
-        lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
+        lost = [identity for identity in self.plan.unknown if identity not in self._being_removed]
         if not lost:
             return []
         join_warning = (
@@ -84,13 +84,13 @@ class Advice:
         The pods are given as `NAMESPACE/NAME`.
         """
         namespace = pods[0].partition("/")[0]
-        first = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
+        pod_names = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
         return Event(
             "PodsHaveOldAddresses",
             f"the daemon of {name_of(identity)} has a new identity, for example because it lost its disk. "
             f"The earlier identity, {identity}, is removed when no pod has its addresses any more: "
             f"{listed(pods)}. Reboot the host, or delete these pods, for example with `kubectl -n "
-            f"{namespace} delete pod {' '.join(first)}`",
+            f"{namespace} delete pod {' '.join(pod_names)}`",
         )
 
     def progress(self, requested: Collection[str], survivors: Survivors | None = None) -> list[Event]:
@@ -102,30 +102,30 @@ class Advice:
             survivors: The remaining daemons after quorum loss, or None if the quorum is intact.
         """
         removed = set(identities(self.view["removed"]))
-        done = removed_events(sorted(removed.intersection(requested)))
+        done_events = removed_events(sorted(removed.intersection(requested)))
         remaining = sorted(set(requested) - removed)
         if not remaining:
-            return [*done]
+            return [*done_events]
         if survivors is not None and (self.view["needs_survivors"] or not survivors.is_complete):
-            return [*done, *self._quorum_loss_events(remaining, survivors)]
+            return [*done_events, *self._quorum_loss_events(remaining, survivors)]
         unreachable = self._needing_operator(self.view["awaited"])
         if not unreachable:
-            return [*done]
+            return [*done_events]
         message = (
             f"the addresses of {listed(remaining)} are freed when all other daemons have responded. The "
             f"removal is waiting for {listed([self._display_name(identity) for identity in unreachable])}. "
             f"{self._remedies(unreachable)}"
         )
-        return [*done, Event("RemovalWaits", message)]
+        return [*done_events, Event("RemovalWaits", message)]
 
     def truncate(self, event: Event) -> Event:
         """Truncates an event that exceeds the API server's limit, and points to the complete command."""
         if len(event.message) <= MESSAGE_MAX:
             return event
-        where = f"kubectl -n {self.namespace} get configmap {bindings.NAME} -o jsonpath='{{.data.status}}'"
-        rest = f"... To see the whole command, run `{where}`"
+        command = f"kubectl -n {self.namespace} get configmap {bindings.NAME} -o jsonpath='{{.data.status}}'"
+        suffix = f"... To see the whole command, run `{command}`"
         start = event.message.partition(" `kubectl ")[0]
-        return event._replace(message=start[: MESSAGE_MAX - len(rest)] + rest)
+        return event._replace(message=start[: MESSAGE_MAX - len(suffix)] + suffix)
 
     def _quorum_loss_events(self, gone: Collection[str], survivors: Survivors) -> list[Event]:
         """
@@ -133,27 +133,32 @@ class Advice:
 
         There is none if the obstacle resolves automatically, or if another event reports it.
         """
-        start = "half or more of the electors are gone, so no new node can join"
-        if survivors.idle:
+        summary = "half or more of the electors are gone, so no new node can join"
+        if survivors.unresponsive_nodes:
             message = (
-                f"{start} until a daemon responds on each Node. The removal is waiting for "
-                f"{listed(survivors.idle)}."
+                f"{summary} until a daemon responds on each Node. The removal is waiting for "
+                f"{listed(survivors.unresponsive_nodes)}."
             )
-            return [Event("RemovalWaits", f"{message} {self._idle_node_advice(survivors.idle)}")]
+            return [
+                Event(
+                    "RemovalWaits",
+                    f"{message} {self._unresponsive_node_advice(survivors.unresponsive_nodes)}",
+                )
+            ]
         if survivors.outside:
-            named = sorted({*gone, *self.plan.unknown, *self.plan.outside})
+            to_remove = sorted({*gone, *self.plan.unknown, *self.plan.outside})
             message = (
-                f"{start} until you specify the remaining daemons. The controller cannot do that, because "
+                f"{summary} until you specify the remaining daemons. The controller cannot do that, because "
                 f"hosts outside Kubernetes may be members: {listed(survivors.outside)}. If no pod has an "
-                f"address of {listed(named)} any more, and the list has all other daemons, run "
-                f"`{self._removal_command(named, needs_survivors=True)}`"
+                f"address of {listed(to_remove)} any more, and the list has all other daemons, run "
+                f"`{self._removal_command(to_remove, needs_survivors=True)}`"
             )
             return [Event("RemovalNeedsOperator", message)]
         if survivors.unreachable:
             return []
-        return [Event("RemovalWaits", f"{start} yet: {self.view['detail']}")]
+        return [Event("RemovalWaits", f"{summary} yet: {self.view['detail']}")]
 
-    def _idle_node_advice(self, names: Sequence[str]) -> str:
+    def _unresponsive_node_advice(self, names: Sequence[str]) -> str:
         """Returns advice for Nodes on which no daemon responds."""
         running = [name for name in names if name in self.plan.running]
         maybe_down = [name for name in names if name not in running]
@@ -163,7 +168,7 @@ class Advice:
         return " ".join(remedies)
 
     @property
-    def _fenced(self) -> list[str]:
+    def _being_removed(self) -> list[str]:
         """The identities whose removal is already in progress."""
         return identities(self.view["fenced"])
 
@@ -176,12 +181,12 @@ class Advice:
         reachable = {member.name for member in self.members if member.is_reachable}
         return [
             identity
-            for identity in sorted((*self.plan.on_idle_nodes, *self.plan.unknown, *self.plan.outside))
+            for identity in sorted((*self.plan.on_unresponsive_nodes, *self.plan.unknown, *self.plan.outside))
             if identity in awaited or (name_of(identity) in awaited and name_of(identity) not in reachable)
         ]
 
     def _display_name(self, identity: str) -> str:
-        return name_of(identity) if identity in self.plan.on_idle_nodes else identity
+        return name_of(identity) if identity in self.plan.on_unresponsive_nodes else identity
 
     def _remedies(self, unreachable: Sequence[str]) -> str:
         """
@@ -190,7 +195,7 @@ class Advice:
         Deleting a Node is suggested only for a daemon with a binding, because the controller removes only
         daemons that are known to have run on that Node.
         """
-        with_node = [identity for identity in unreachable if identity in self.plan.on_idle_nodes]
+        with_node = [identity for identity in unreachable if identity in self.plan.on_unresponsive_nodes]
         running = [identity for identity in with_node if name_of(identity) in self.plan.running]
         maybe_down = [identity for identity in unreachable if identity not in running]
         removable = set(with_node).intersection(self.plan.bindings)
@@ -220,17 +225,19 @@ class Advice:
         The command also lists all other daemons that will never respond, because it would otherwise wait for
         them.
         """
-        named = sorted({*gone, *self.plan.unknown, *self.plan.remove})
-        needs_survivors = not self._electors_suffice(named)
-        if needs_survivors and (others := sorted(set(self.plan.unreachable).difference(named, self._fenced))):
+        to_remove = sorted({*gone, *self.plan.unknown, *self.plan.remove})
+        needs_survivors = not self._electors_suffice(to_remove)
+        if needs_survivors and (
+            others := sorted(set(self.plan.unreachable).difference(to_remove, self._being_removed))
+        ):
             # The list of survivors may neither omit these daemons nor include one that is unreachable.
             awaited = listed([*map(self._display_name, others)])
-            return f"To remove {listed(named)}, first see what weaveipam check reports about {awaited}"
-        command = self._removal_command(named, needs_survivors=needs_survivors)
-        return f"If no pod has an address of {listed(named)} any more, run `{command}`"
+            return f"To remove {listed(to_remove)}, first see what weaveipam check reports about {awaited}"
+        command = self._removal_command(to_remove, needs_survivors=needs_survivors)
+        return f"If no pod has an address of {listed(to_remove)} any more, run `{command}`"
 
     def _electors_suffice(self, gone: Collection[str]) -> bool:
-        return electors_suffice((*gone, *self._fenced), identities(self.view["electors"]))
+        return electors_suffice((*gone, *self._being_removed), identities(self.view["electors"]))
 
     def _removal_command(self, gone: Sequence[str], *, needs_survivors: bool) -> str:
         namespace = "" if self.namespace == "kube-system" else f"-n {self.namespace} "
@@ -240,7 +247,7 @@ class Advice:
         reachable = {
             member.identity for member in self.members if member.is_reachable and not member.is_removed
         }
-        remaining = reachable.difference(gone, self._fenced)
+        remaining = reachable.difference(gone, self._being_removed)
         return f"{command} --survivors {','.join(sorted(set(map(name_of, remaining))))}"
 
 

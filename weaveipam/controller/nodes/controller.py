@@ -212,8 +212,8 @@ class NodeController:
         absent = identities(progress["absent"])
         now, wall_s = self._clock.now(), self._clock.wall().timestamp()
         electors = identities(progress["electors"])
-        known = {*find_unbound(members, {}, stored.unbound), *absent}
-        bound = with_registered(stored.bindings, stored.registered, known)
+        known_identities = {*find_unbound(members, {}, stored.unbound), *absent}
+        bound = with_registered(stored.bindings, stored.registered, known_identities)
         return self._planner.plan(members, nodes, bound, now, wall_s, absent=absent, electors=electors)
 
     async def _find_survivors(
@@ -236,11 +236,11 @@ class NodeController:
         survivors_among = partial(
             survivors_of, plan, members, gone=gone, unbound=no_binding, patterns=self._planner.outside
         )
-        if not (found := survivors_among(nodes)).idle:
-            return found
-        wanted = await self._discovery.count_agents()
+        if not (survivors := survivors_among(nodes)).unresponsive_nodes:
+            return survivors
+        desired_count = await self._discovery.count_agents()
         pods = await self._client.listing(PODS, self._namespace, labels=DAEMON_PODS, keep=_pod_placement)
-        return survivors_among(select_daemon_nodes(nodes, {pod["node"] for pod in pods.items}, wanted))
+        return survivors_among(select_daemon_nodes(nodes, {pod["node"] for pod in pods.items}, desired_count))
 
     async def _find_old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
         """
@@ -248,24 +248,24 @@ class NodeController:
 
         An identity also stays, with an empty list, if its node's pods cannot be listed.
         """
-        runs = await self._daemon.ring() if earlier else []
-        found: dict[str, list[str]] = {}
+        ring = await self._daemon.ring() if earlier else []
+        pods_by_identity: dict[str, list[str]] = {}
         for identity in sorted(earlier):
             try:
                 listing = await self._client.listing(PODS, fields=f"spec.nodeName={name_of(identity)}")
             except ApiError as error:  # this must not block other removals
                 self._manager.log.api_failed(error)
-                found[identity] = []
+                pods_by_identity[identity] = []
                 continue
-            if pods := pods_of(identity, listing.items, runs):
-                found[identity] = pods
-        return found
+            if pods := pods_of(identity, listing.items, ring):
+                pods_by_identity[identity] = pods
+        return pods_by_identity
 
     async def _remove(self, names: Sequence[str], survivors: Survivors | None) -> RollCall:
         """Requests the removal of some identities, or repeats the request, and returns its progress."""
-        named = survivors.names if survivors is not None and survivors.is_complete else ()
+        survivor_names = survivors.names if survivors is not None and survivors.is_complete else ()
         try:
-            return await self._daemon.remove_members(names, named)
+            return await self._daemon.remove_members(names, survivor_names)
         except RefusedError as error:
             if error.cause == Cause.UNKNOWN_MEMBER:
                 self._unknown.add(error.subject)

@@ -16,23 +16,26 @@ from weaveipam.kube.client import Object
 from weaveipam.kube.pod_addresses import addresses_of
 
 
-def pods_of(identity: str, pods: Collection[Object], runs: Collection[Mapping[str, Any]]) -> list[str]:
+def pods_of(identity: str, pods: Collection[Object], ring: Collection[Mapping[str, Any]]) -> list[str]:
     """
     Returns the pods that use an address which an identity owns in any network, as sorted `NAMESPACE/NAME`.
 
     Args:
         identity: The daemon's old identity, as `NAME#INCARNATION`.
         pods: The pods on the daemon's node.
-        runs: The ring from the HTTP API, as a list of address ranges with their owners.
+        ring: The ring from the HTTP API, as a list of address ranges with their owners.
     """
     owned = [
-        parse_range(run["range"]) for run in runs if f"{run['owner']}#{run['owner_incarnation']}" == identity
+        parse_range(run["range"]) for run in ring if f"{run['owner']}#{run['owner_incarnation']}" == identity
     ]
     return sorted(
         {
-            used.pod
+            pod_address.pod
             for pod in pods
-            for used in addresses_of(pod)
-            if any(used.family is family and used.address in addresses for family, addresses in owned)
+            for pod_address in addresses_of(pod)
+            if any(
+                pod_address.family is family and pod_address.address in addresses
+                for family, addresses in owned
+            )
         }
     )

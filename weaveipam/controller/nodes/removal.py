@@ -128,10 +128,10 @@ class RemovalPlan:
     """
     All unreachable identities.
 
-    `on_idle_nodes`, `unknown` and `outside` classify those that are still unreachable after the grace period,
-    but cannot be removed automatically.
+    `on_unresponsive_nodes`, `unknown` and `outside` classify those that are still unreachable after the grace
+    period, but cannot be removed automatically.
     """
-    on_idle_nodes: tuple[str, ...] = ()
+    on_unresponsive_nodes: tuple[str, ...] = ()
     """The unreachable identities whose name is that of an existing Node on which no daemon responds."""
     running: frozenset[str] = frozenset()
     """The names of the Nodes whose hosts are known to be running."""
@@ -213,10 +213,10 @@ class RemovalPlanner:
             return RemovalPlan(bindings=bound, events=(_strays_event(sorted(it.name for it in lasting)),))
         removable = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
         removed = [member.identity for member in members if member.is_removed and member.identity in bindings]
-        staying = [it for it in self._overdue(self._down_since, now) if it not in {*removable, *earlier}]
-        idle = {node.name for node in nodes}.difference(map(name_of, reachable))
+        stuck = [it for it in self._overdue(self._down_since, now) if it not in {*removable, *earlier}]
+        no_daemon = {node.name for node in nodes}.difference(map(name_of, reachable))
         leaving = tuple(sorted(node.name for node in nodes if node.is_leaving))
-        staying_inside = [identity for identity in staying if not self._is_outside(identity)]
+        stuck_inside = [identity for identity in stuck if not self._is_outside(identity)]
         return RemovalPlan(
             bindings=bound,
             remove=self._due_for_removal(removable, now, is_blocked=len(unreachable) > len(removable)),
@@ -224,10 +224,10 @@ class RemovalPlanner:
             leaving=leaving,
             events=removed_events(removed),
             unreachable=tuple(unreachable),
-            on_idle_nodes=tuple(identity for identity in staying_inside if name_of(identity) in idle),
+            on_unresponsive_nodes=tuple(it for it in stuck_inside if name_of(it) in no_daemon),
             running=frozenset(node.name for node in nodes if node.is_running),
-            unknown=tuple(name for name in staying_inside if name_of(name) not in idle and name not in bound),
-            outside=tuple(filter(self._is_outside, staying)),
+            unknown=tuple(it for it in stuck_inside if name_of(it) not in no_daemon and it not in bound),
+            outside=tuple(filter(self._is_outside, stuck)),
             is_steady=not (unreachable or strays or leaving or removed) and reachable <= bound.keys(),
         )
 

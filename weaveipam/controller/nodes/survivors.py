@@ -33,7 +33,7 @@ class Survivors(NamedTuple):
 
     names: tuple[str, ...]
     """The names of the daemons that respond."""
-    idle: tuple[str, ...] = ()
+    unresponsive_nodes: tuple[str, ...] = ()
     """The names of the Nodes that may have a daemon, but on which none responds."""
     unreachable: tuple[str, ...] = ()
     """The identities that are unreachable and are not being removed."""
@@ -43,7 +43,7 @@ class Survivors(NamedTuple):
     @property
     def is_complete(self) -> bool:
         """Whether `names` is known to include every remaining member."""
-        return not (self.idle or self.unreachable or self.outside)
+        return not (self.unresponsive_nodes or self.unreachable or self.outside)
 
 
 def survivors_of(
@@ -71,7 +71,7 @@ def survivors_of(
     unbound_names = {name_of(identity) for identity in unbound if identity not in gone}
     return Survivors(
         names=tuple(sorted(names)),
-        idle=tuple(
+        unresponsive_nodes=tuple(
             sorted(node.name for node in nodes if not node.is_out_of_service and node.name not in names)
         ),
         unreachable=tuple(identity for identity in plan.unreachable if identity not in gone),
@@ -80,7 +80,7 @@ def survivors_of(
 
 
 def select_daemon_nodes(
-    nodes: Collection[NodeInfo], with_pod: Collection[str], wanted: int | None
+    nodes: Collection[NodeInfo], with_pod: Collection[str], desired_count: int | None
 ) -> list[NodeInfo]:
     """
     Returns the Nodes that may have a daemon, omitting those that the DaemonSet skips, such as Windows nodes.
@@ -90,7 +90,7 @@ def select_daemon_nodes(
     Args:
         nodes: All Nodes.
         with_pod: The names of the Nodes that have a pod of the DaemonSet, in any state.
-        wanted: The number of Nodes that should have such a pod, or None if it is unknown.
+        desired_count: The number of Nodes that should have such a pod, or None if it is unknown.
     """
-    found = [node for node in nodes if node.name in with_pod]
-    return found if wanted and len(found) >= wanted else list(nodes)
+    daemon_nodes = [node for node in nodes if node.name in with_pod]
+    return daemon_nodes if desired_count and len(daemon_nodes) >= desired_count else list(nodes)

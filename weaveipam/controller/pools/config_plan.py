@@ -18,7 +18,15 @@ from typing import NamedTuple
 
 from weaveipam.config.pool_patch import MERGED_KEYS
 from weaveipam.config.range_drafts import range_tables
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, common, joined, texts_of, without
+from weaveipam.controller.pools.spec import (
+    AddressSet,
+    Table,
+    address_set,
+    intersection_of,
+    texts_of,
+    union_of,
+    without,
+)
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _SETS = ("exclude", "reserve")
@@ -92,36 +100,34 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
         wanted: The pool in the new configuration.
         drain: The drain state from the previous plan.
     """
-    present, old, new = map(_split_table, (current, applied, wanted))
+    live, old, new = map(_split_table, (current, applied, wanted))
     if not current:
         # A pool that a user has deleted is only recreated if its configuration has changed.
         created = {} if wanted == applied else _build_table(new)
         return Plan(created, created, {}, Drain(), [*new.ranges] if created else [])
     # Find the ranges to remove. Their addresses must drain, unless a remaining or new range covers them.
     dropped = without(address_set(old.ranges), address_set(new.ranges))
-    resized = [text for text in present.ranges if _overlaps(text, dropped)]
+    resized = [text for text in live.ranges if _overlaps(text, dropped)]
     for former in map(_split_table, reversed(drain.former)):
         old = _with_former(old, former, drain.ranges)
-    removed = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & present.ranges.keys()
-    ranges = _final_ranges(present, old, new, removed)
+    removed = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & live.ranges.keys()
+    ranges = _final_ranges(live, old, new, removed)
     leaving = without(address_set(removed), address_set(ranges))
     # The previous plan's reservations are not the user's, so leave them out of the merge.
-    present.sets["reserve"] = without(present.sets["reserve"], address_set(drain.reserved))
-    sets = {
-        key: _merge_address_set(present.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS
-    }
-    settings = _merge_settings(present.settings, old.settings, new.settings) if wanted else present.settings
+    live.sets["reserve"] = without(live.sets["reserve"], address_set(drain.reserved))
+    sets = {key: _merge_address_set(live.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS}
+    settings = _merge_settings(live.settings, old.settings, new.settings) if wanted else live.settings
     if "block_size" in settings:  # a family that is draining still needs its block size
-        settings["block_size"] = present.settings.get("block_size", {}) | settings["block_size"]
+        settings["block_size"] = live.settings.get("block_size", {}) | settings["block_size"]
     final = _build_table(_PoolParts(settings, ranges, sets))
     if not leaving or (final and any(key in settings for key in _CANNOT_DRAIN)):
-        return Plan(final, final, {}, Drain(), sorted(ranges.keys() - present.ranges.keys()))
+        return Plan(final, final, {}, Drain(), sorted(ranges.keys() - live.ranges.keys()))
     # Until the drain ends, the pool keeps the removed ranges and reserves the addresses that are leaving.
-    draining = {text: present.ranges[text] for text in sorted(removed) if _overlaps(text, leaving)}
+    draining = {text: live.ranges[text] for text in sorted(removed) if _overlaps(text, leaving)}
     interim_ranges = _ranges_during_drain(draining, ranges)
     reserved = without(leaving, sets["reserve"])
     now = _build_table(
-        _PoolParts(settings, interim_ranges, {**sets, "reserve": joined(sets["reserve"], leaving)})
+        _PoolParts(settings, interim_ranges, {**sets, "reserve": union_of(sets["reserve"], leaving)})
     )
     tables = [
         table
@@ -129,63 +135,61 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
         if any(_overlaps(text, leaving) for text in _split_table(table).ranges)
     ]
     next_drain = Drain(sorted(interim_ranges.keys() - ranges.keys()), texts_of(reserved), tables)
-    return Plan(now, final, leaving, next_drain, sorted(interim_ranges.keys() - present.ranges.keys()))
+    return Plan(now, final, leaving, next_drain, sorted(interim_ranges.keys() - live.ranges.keys()))
 
 
 def _with_former(old: _PoolParts, former: _PoolParts, draining: Sequence[str]) -> _PoolParts:
     """Returns the last applied configuration, plus an earlier one's settings for the draining ranges."""
     ranges = {text: entry for text, entry in former.ranges.items() if text in draining}
     others = without(address_set(former.ranges), without(address_set(draining), address_set(old.ranges)))
-    sets = {key: joined(old.sets[key], without(former.sets[key], others)) for key in _SETS}
+    sets = {key: union_of(old.sets[key], without(former.sets[key], others)) for key in _SETS}
     return _PoolParts(old.settings or former.settings, ranges | old.ranges, sets)
 
 
-def _final_ranges(
-    present: _PoolParts, old: _PoolParts, new: _PoolParts, removed: set[str]
-) -> dict[str, Table]:
+def _final_ranges(live: _PoolParts, old: _PoolParts, new: _PoolParts, removed: set[str]) -> dict[str, Table]:
     """Returns the ranges that remain or are added, with their settings."""
     staying = {
         text: _merge_settings(entry, old.ranges.get(text, {}), new.ranges.get(text, {}))
-        for text, entry in present.ranges.items()
+        for text, entry in live.ranges.items()
         if text not in removed
     }
-    kept, replaced = address_set(staying), address_set(removed)
+    staying_addresses, replaced = address_set(staying), address_set(removed)
     added = {
-        text: _inherited_settings(text, present, old) | entry
+        text: _inherited_settings(text, live, old) | entry
         for text, entry in new.ranges.items()
         if text not in staying
         and (text not in old.ranges or _overlaps(text, replaced))
-        and without(address_set([text]), kept)
+        and without(address_set([text]), staying_addresses)
     }
     covered = address_set(added)
     return {text: entry for text, entry in staying.items() if without(address_set([text]), covered)} | added
 
 
-def _inherited_settings(text: str, present: _PoolParts, old: _PoolParts) -> Table:
+def _inherited_settings(text: str, live: _PoolParts, old: _PoolParts) -> Table:
     """Returns the settings that a new range inherits: those that users gave to the range it replaces."""
     addresses = address_set([text])
-    former = next((other for other in present.ranges if _overlaps(other, addresses)), "")
-    entry, configured = present.ranges.get(former, {}), old.ranges.get(former, {})
+    former = next((other for other in live.ranges if _overlaps(other, addresses)), "")
+    entry, configured = live.ranges.get(former, {}), old.ranges.get(former, {})
     return {key: entry[key] for key in _INHERITED if key in entry and entry[key] != configured.get(key)}
 
 
 def _ranges_during_drain(draining: Mapping[str, Table], ranges: Mapping[str, Table]) -> dict[str, Table]:
     """Returns the draining ranges, plus the parts of the final ranges that do not overlap them."""
-    taken, found = address_set(draining), dict(draining)
+    draining_addresses, entries = address_set(draining), dict(draining)
     for text, entry in ranges.items():
-        for piece in texts_of(without(address_set([text]), taken)):
-            found[piece] = entry
-    return found
+        for piece in texts_of(without(address_set([text]), draining_addresses)):
+            entries[piece] = entry
+    return entries
 
 
-def _merge_settings(present: Table, old: Table, new: Table) -> Table:
-    """Returns the `present` settings with the differences between `old` and `new` applied."""
-    merged = dict(present)
+def _merge_settings(live: Table, old: Table, new: Table) -> Table:
+    """Returns the `live` settings with the differences between `old` and `new` applied."""
+    merged = dict(live)
     for key in {**old, **new}:
         if old.get(key) == new.get(key):
             continue
-        if key in (*MERGED_KEYS, "dns") and isinstance(present.get(key), dict):
-            merged[key] = _merge_settings(present[key], old.get(key, {}), new.get(key, {}))
+        if key in (*MERGED_KEYS, "dns") and isinstance(live.get(key), dict):
+            merged[key] = _merge_settings(live[key], old.get(key, {}), new.get(key, {}))
         elif key in new:
             merged[key] = new[key]
         else:
@@ -193,11 +197,9 @@ def _merge_settings(present: Table, old: Table, new: Table) -> Table:
     return merged
 
 
-def _merge_address_set(
-    present: AddressSet, old: AddressSet, new: AddressSet, leaving: AddressSet
-) -> AddressSet:
+def _merge_address_set(live: AddressSet, old: AddressSet, new: AddressSet, leaving: AddressSet) -> AddressSet:
     """Applies the differences between two address sets, but removes no address that is still draining."""
-    return joined(without(present, without(without(old, new), leaving)), without(new, old))
+    return union_of(without(live, without(without(old, new), leaving)), without(new, old))
 
 
 def _split_table(table: Table) -> _PoolParts:
@@ -218,13 +220,17 @@ def _build_table(parts: _PoolParts) -> Table:
     """Converts parts back to a table. The table is complete, so that writing it replaces every setting."""
     if not parts.ranges:
         return {}
-    whole = address_set(parts.ranges)
-    inside = {key: texts_of(common(found, whole)) for key, found in parts.sets.items()}
+    pool_addresses = address_set(parts.ranges)
+    list_settings = {
+        key: texts_of(intersection_of(addresses, pool_addresses)) for key, addresses in parts.sets.items()
+    }
     if sizes := parts.settings.get("block_size"):
-        inside["block_size"] = [sizes.get(family, f"/{family.bits}") for family in sorted(whole)]
+        list_settings["block_size"] = [
+            sizes.get(family, f"/{family.bits}") for family in sorted(pool_addresses)
+        ]
     ranges = [{"range": text, **entry} for text, entry in parts.ranges.items()]
     defaults = {"network": DEFAULT_NETWORK, "kind": "", "disabled": False}
-    return {**defaults, **parts.settings, **inside, "ranges": ranges}
+    return {**defaults, **parts.settings, **list_settings, "ranges": ranges}
 
 
 def _without_keys(table: Table, keys: Iterable[str]) -> Table:

@@ -106,10 +106,10 @@ class ConfigSync:
         the configured ones are treated as new.
         """
         await self._refresh()
-        present = self._pools.tables.values()
-        has_services = any(table.get("services") for table in present)
+        live_tables = self._pools.tables.values()
+        has_services = any(table.get("services") for table in live_tables)
         applied = {name: table for name, table in wanted.items() if has_services or not table.get("services")}
-        if missing := without(addresses_in(applied.values()), addresses_in(present)):
+        if missing := without(addresses_in(applied.values()), addresses_in(live_tables)):
             message = (
                 f"no pool of the cluster has {listed(texts_of(missing))}, and only later changes of "
                 f"ConfigMap {NAME} are applied. To use these addresses, add them to a WeavePool"
@@ -153,49 +153,53 @@ class ConfigSync:
         conditions, problems, may_drain = {}, [], True
         # Pools that gain ranges come first, so that the users of draining ranges have somewhere to go.
         for name in sorted(names, key=lambda name: not plans[name].added):
-            step = plan_of(name)  # plan again, because changing the earlier pools has taken time
-            if step.leaving and name in differing and not may_drain:
+            pool_plan = plan_of(name)  # plan again, because changing the earlier pools has taken time
+            if pool_plan.leaving and name in differing and not may_drain:
                 continue  # adding ranges has failed, and this pool's users need them first
             try:
-                await self._begin_change(item, state, name, step, wanted.get(name, {}))
+                await self._begin_change(item, state, name, pool_plan, wanted.get(name, {}))
             except RefusedError as error:
                 problems.append(f"pool {name}: {error.detail}")
                 conditions[name] = _not_applied(error.detail)
-                may_drain = may_drain and not step.added
+                may_drain = may_drain and not pool_plan.added
                 continue
-            if step.leaving and (obstacle := await self._finish_drain(state, name, plan_of)):
-                conditions[name] = draining_condition(step, obstacle)
-            self._pools.note_draining(name, "configuration", step.leaving if name in conditions else {})
+            if pool_plan.leaving and (obstacle := await self._finish_drain(state, name, plan_of)):
+                conditions[name] = draining_condition(pool_plan, obstacle)
+            self._pools.note_draining(name, "configuration", pool_plan.leaving if name in conditions else {})
         state.problems = problems
         return conditions
 
     async def _begin_change(
-        self, item: Object, state: ConfigState, name: str, step: Plan, wanted: Table
+        self, item: Object, state: ConfigState, name: str, pool_plan: Plan, wanted: Table
     ) -> None:
         """Applies the first step of a plan, which does not have to wait for a range to drain."""
         current = self._pools.tables.get(name)
-        if step.now and not (current and is_same(step.now, parse_pool(current), exactly=True)):
+        if pool_plan.now and not (current and is_same(pool_plan.now, parse_pool(current), exactly=True)):
             # Save the drain state first, so that the next leader can undo the change if this leader stops
             # halfway.
-            state.drains[name] = state.drains.get(name, Drain()).plus(step.drain).plus(Drain(step.added))
+            state.drains[name] = (
+                state.drains.get(name, Drain()).plus(pool_plan.drain).plus(Drain(pool_plan.added))
+            )
             await state.write()
-            await self._pools.put(name, step.now)
+            await self._pools.put(name, pool_plan.now)
             version = item["metadata"]["resourceVersion"]  # gives each change a distinct event
             message = f"pool {name} has the changes of version {version}"
             await self._record(item, Event("Applied", message, is_warning=False))
-            if step.leaving:
-                message = f"pool {name} no longer allocates {listed(texts_of(step.leaving))}"
+            if pool_plan.leaving:
+                message = f"pool {name} no longer allocates {listed(texts_of(pool_plan.leaving))}"
                 await self._record(item, Event(DRAINING, message))
-            if warning := node_in_pool(step.now, await self._manager.daemon.members()):
+            if warning := node_in_pool(pool_plan.now, await self._manager.daemon.members()):
                 await self._record(item, Event("ContainsNode", warning))
-        state.applied[name], state.drains[name] = wanted, step.drain
+        state.applied[name], state.drains[name] = wanted, pool_plan.drain
         await state.write()
 
     async def _finish_drain(self, state: ConfigState, name: str, plan_of: Callable[[str], Plan]) -> str:
         """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
-        step = plan_of(name)
+        pool_plan = plan_of(name)
         try:
-            if step.now and (obstacle := await vacate(self._manager.daemon, step.now, step.leaving)):
+            if pool_plan.now and (
+                obstacle := await vacate(self._manager.daemon, pool_plan.now, pool_plan.leaving)
+            ):
                 return obstacle
             await self._pools.refresh()
             final = plan_of(name).final
@@ -212,12 +216,12 @@ class ConfigSync:
 def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if a plan is invalid, clashes with another pool, or reverts to the default range."""
     pools = {name: parse_pool(table) for name, table in tables.items()}
-    for name, step in plans.items():
+    for name, pool_plan in plans.items():
         try:
-            if step.now:
-                pools[name] = parse_pool(step.now, pools.get(name))
-            if step.final and step.leaving:
-                parse_pool(step.final, pools[name])
+            if pool_plan.now:
+                pools[name] = parse_pool(pool_plan.now, pools.get(name))
+            if pool_plan.final and pool_plan.leaving:
+                parse_pool(pool_plan.final, pools[name])
         except ValueError as error:
             raise ConfigError(f"pool {name}: {'; '.join(str(error).splitlines())}") from None
     if problems := clashes(tuple(pools.values())):
@@ -226,8 +230,8 @@ def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None
             "they are gone"
         )
         raise ConfigError(f"{problems[0]}. {advice}")
-    leaving = [text for step in plans.values() for text in texts_of(step.leaving)]
-    if leaving and any([*step.added] == [DEFAULT_RANGE] for step in plans.values()):
+    leaving = [text for pool_plan in plans.values() for text in texts_of(pool_plan.leaving)]
+    if leaving and any([*pool_plan.added] == [DEFAULT_RANGE] for pool_plan in plans.values()):
         raise ConfigError(
             f"the default range {DEFAULT_RANGE} would replace {listed(leaving)}, which suggests that your "
             "own ranges were omitted by mistake. Apply them again. To move to the default range, first add "
@@ -237,7 +241,7 @@ def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None
 
 def _check_pod_pool_remains(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if the plans would remove the last pool that serves pods."""
-    final = {**tables, **{name: step.final for name, step in plans.items()}}
+    final = {**tables, **{name: pool_plan.final for name, pool_plan in plans.items()}}
     if any(map(_serves_pods, tables.values())) and not any(map(_serves_pods, final.values())):
         raise ConfigError("no pool for pods would be left. Add another one before you remove the last")
 

@@ -74,8 +74,8 @@ async def _check_crd(client: Client) -> None:
     """Raises ConfigError if the WeavePool CRD is outdated, because the API server would drop settings."""
     crd = await client.get(DEFINITIONS, f"{POOLS.plural}.{POOLS.group}")
     schema = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
-    known = schema["properties"]["spec"]["properties"]
-    if missing := listed([key for key in map(camel, KEYS) if key not in known]):
+    spec_fields = schema["properties"]["spec"]["properties"]
+    if missing := listed([key for key in map(camel, KEYS) if key not in spec_fields]):
         raise ConfigError(f"the WeavePool CRD lacks {missing}. Apply the manifest of this version")
 
 
@@ -202,18 +202,18 @@ class PoolController:
 
     async def _reconcile_missing(self, key: Key) -> None:
         """Deletes the pool of a deleted WeavePool, or creates the WeavePool for a pool that has none."""
-        if last := self._deletions.deleted.get(key):
-            pool = pool_name(last)
+        if deleted_item := self._deletions.deleted.get(key):
+            pool = pool_name(deleted_item)
             if pool in self._pools.tables and not self._index.of(pool):
-                if await is_uninstall(self._manager.client, POOLS, last):
+                if await is_uninstall(self._manager.client, POOLS, deleted_item):
                     self._missing[key] = pool  # the pool gets a new object if weaveipam is reinstalled
                 elif obstacle := await self._deletions.delete_pool(pool):
-                    await self._create(key, pool, build_replacement(last), obstacle)
+                    await self._create(key, pool, build_replacement(deleted_item), obstacle)
             self._deletions.deleted.pop(key, None)
         pool = self._missing.get(key, "")
         if pool in self._pools.tables and not self._index.of(pool):
-            shared = address_set(self._reservations.shares.get(pool, ()))
-            spec = spec_of(self._pools.tables[pool], shared) | ({} if pool == key[1] else {"name": pool})
+            reserved = address_set(self._reservations.shares.get(pool, ()))
+            spec = spec_of(self._pools.tables[pool], reserved) | ({} if pool == key[1] else {"name": pool})
             await self._create(key, pool, {"metadata": {"name": key[1]}, "spec": spec})
         self._missing.pop(key, None)
 

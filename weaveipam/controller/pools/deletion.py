@@ -87,15 +87,15 @@ class PoolDeletions:
         await self._counts.refresh()
         rows = self._counts.rows.get(pool, ())
         try:
-            if used := describe_usage(rows):
-                nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
-                if sum(nodes) > len(nodes) + NAMED_MAX:
-                    return used  # too many to list, and they cannot all be the nodes' own addresses
+            if usage := describe_usage(rows):
+                used_per_node = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
+                if sum(used_per_node) > len(used_per_node) + NAMED_MAX:
+                    return usage  # too many to list, and they cannot all be the nodes' own addresses
                 allocations = (await daemon.listing(network=network, pool=pool)).allocations
-                if others := [
-                    user_of(each) for each in allocations if not is_node_key(each.key, each.node or "")
+                if users := [
+                    user_of(user) for user in allocations if not is_node_key(user.key, user.node or "")
                 ]:
-                    return f"still in use: {listed(others)}"
+                    return f"still in use: {listed(users)}"
                 # Disable the pool, so that the nodes cannot allocate the addresses again.
                 if not pools.tables.get(pool, {}).get("disabled"):
                     await pools.patch(pool, {"disabled": True})

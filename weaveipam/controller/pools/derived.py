@@ -20,9 +20,9 @@ from weaveipam.controller.pools.spec import (
     AddressSet,
     Table,
     address_set,
-    common,
-    joined,
+    intersection_of,
     texts_of,
+    union_of,
     without,
 )
 from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
@@ -79,7 +79,7 @@ def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
         (preallocation.family, preallocation.address) for preallocation in pool.preallocations
     ]
     single_addresses += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
-    return joined(
+    return union_of(
         excluded,
         without(reserved, reservations),
         address_set(format_address(*single) for single in single_addresses),
@@ -89,7 +89,7 @@ def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
 def assignable_in(table: Table) -> AddressSet:
     """Returns the addresses of a pool that can be allocated, including the reserved ones."""
     parts = parse_pool(table).ranges
-    return joined(*({part.family: subtract([part.range], part.excluded)} for part in parts))
+    return union_of(*({part.family: subtract([part.range], part.excluded)} for part in parts))
 
 
 def has_link_settings(table: Table) -> bool:
@@ -110,10 +110,10 @@ def extend_ranges(table: Table, added: AddressSet, reservations: AddressSet) -> 
     for family, ranges in added.items():
         for part in ranges:
             new: AddressSet = {family: (part,)}
-            settings = next((found for link, found in links if not without(new, link)), {})
+            settings = next((link_settings for link, link_settings in links if not without(new, link)), {})
             lists = {
-                "exclude": texts_of(common(new, gateways)),
-                "reserve": texts_of(common(new, reservations)),
+                "exclude": texts_of(intersection_of(new, gateways)),
+                "reserve": texts_of(intersection_of(new, reservations)),
             }
             # Part of a subnet can look like a CIDR, but its first and last addresses are usable. Disabling
             # `set_aside` keeps the daemons from excluding them as network and broadcast addresses.
@@ -126,15 +126,15 @@ def _coalesce(entries: Iterable[Table]) -> list[Table]:
     groups: dict[str, list[Table]] = {}
     for entry in entries:
         groups.setdefault(repr((_link_of(entry), entry["set_aside"], _settings_of(entry))), []).append(entry)
-    found: list[Table] = []
+    merged: list[Table] = []
     for group in groups.values():
         lists = {key: [text for entry in group for text in entry.get(key, ())] for key in _ADDRESS_LISTS}
         texts = texts_of(address_set(entry["range"] for entry in group))
-        found += (
+        merged += (
             {**group[0], "range": text} | _restrict_address_lists(lists, address_set([text]))
             for text in texts
         )
-    return found
+    return merged
 
 
 def _settings_of(entry: Table) -> Table:
@@ -171,5 +171,7 @@ def _explicit_entries(table: Table) -> Iterator[Table]:
 def _restrict_address_lists(entry: Table, addresses: AddressSet) -> Table:
     """Returns the `exclude` and `reserve` lists of a range entry, restricted to the given addresses."""
     return {
-        key: texts_of(common(address_set(entry[key]), addresses)) for key in _ADDRESS_LISTS if key in entry
+        key: texts_of(intersection_of(address_set(entry[key]), addresses))
+        for key in _ADDRESS_LISTS
+        if key in entry
     }

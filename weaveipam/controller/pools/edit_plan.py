@@ -16,7 +16,7 @@ from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
-from weaveipam.controller.pools.spec import Table, address_set, common, ranges_of, texts_of
+from weaveipam.controller.pools.spec import Table, address_set, intersection_of, ranges_of, texts_of
 
 
 def plan_edit(current: Table, wanted: Table) -> Plan | None:
@@ -26,10 +26,10 @@ def plan_edit(current: Table, wanted: Table) -> Plan | None:
     Returns None if a single step is enough, or if `wanted` is invalid.
     """
     try:
-        step = plan(current, current, _normalize(current, wanted), Drain())
+        edit_plan = plan(current, current, _normalize(current, wanted), Drain())
     except ValueError:
         return None  # the daemon explains what is wrong
-    return step if step.leaving else None
+    return edit_plan if edit_plan.leaving else None
 
 
 def after_drain(current: Table, spec: Table, draining: Sequence[str]) -> Table:
@@ -47,5 +47,7 @@ def _normalize(current: Table, wanted: Table) -> Table:
     """Returns `wanted` as a replacement for `current`, in the canonical format of `pool_table`."""
     # WeaveReservations may still cover addresses in a removed range, so drop those from `reserve`.
     reserve = address_set(wanted.get("reserve", ()))
-    inside = common(reserve, address_set(ranges_of(wanted)))
-    return pool_table(apply_replacement(parse_pool(current), {**wanted, "reserve": texts_of(inside) or None}))
+    remaining_reserve = intersection_of(reserve, address_set(ranges_of(wanted)))
+    return pool_table(
+        apply_replacement(parse_pool(current), {**wanted, "reserve": texts_of(remaining_reserve) or None})
+    )

@@ -95,18 +95,18 @@ class Reservations:
         for reservations that change together.
         """
         shares: dict[str, set[str]] = {}
-        parts = {
-            key: [part for part in found if part[0] not in pools] for key, found in self._overlaps.items()
+        by_reservation = {
+            key: [part for part in pairs if part[0] not in pools] for key, pairs in self._overlaps.items()
         }
-        present = {pool: self._pools[pool] for pool in pools if pool in self._pools}
-        for pool, key, text in overlaps(present, self._wanted):
+        existing_pools = {pool: self._pools[pool] for pool in pools if pool in self._pools}
+        for pool, key, text in overlaps(existing_pools, self._wanted):
             shares.setdefault(pool, set()).add(text)
-            parts.setdefault(key, []).append((pool, text))
+            by_reservation.setdefault(key, []).append((pool, text))
         before = {pool: self.shares.pop(pool, None) for pool in pools}
         self.shares |= {pool: tuple(sorted(texts)) for pool, texts in shares.items()}
         previous = self._overlaps
-        self._overlaps = {key: sorted(found) for key, found in parts.items() if found}
-        self._queue.add_all(key for key in parts if previous.get(key) != self._overlaps.get(key))
+        self._overlaps = {key: sorted(pairs) for key, pairs in by_reservation.items() if pairs}
+        self._queue.add_all(key for key in by_reservation if previous.get(key) != self._overlaps.get(key))
         self._changed([pool for pool in pools if before[pool] != self.shares.get(pool)])
 
     def _note_deleted(self, item: Object) -> None:
@@ -136,10 +136,10 @@ class Reservations:
 
     def _parse_changed(self) -> None:
         """Parses all reservations that have changed, because many of them often change together."""
-        present = {key: _generation(item) for key, item in self._objects.objects.items()}
-        changed = [key for key, generation in present.items() if self._generations.get(key) != generation]
-        gone = self._generations.keys() - present.keys()
-        self._generations = present
+        generations = {key: _generation(item) for key, item in self._objects.objects.items()}
+        changed = [key for key, generation in generations.items() if self._generations.get(key) != generation]
+        gone = self._generations.keys() - generations.keys()
+        self._generations = generations
         for key in (*changed, *gone):
             self._wanted.pop(key, None)
         for key in changed:
@@ -152,19 +152,19 @@ class Reservations:
 
     async def _condition(self, key: Key, item: Object) -> tuple[Condition, Result]:
         """Returns a reservation's Ready condition, and when to check it again."""
-        wanted = self._wanted.get(key)
-        if wanted is None:
+        reservation = self._wanted.get(key)
+        if reservation is None:
             return _invalid_condition(item["spec"]["addresses"]), DONE
         parts = self._overlaps.get(key, ())
-        if unpooled := without(wanted.addresses, address_set(text for _, text in parts)):
-            message = f"{listed(texts_of(unpooled))} is in no pool of network {wanted.network}"
+        if unpooled := without(reservation.addresses, address_set(text for _, text in parts)):
+            message = f"{listed(texts_of(unpooled))} is in no pool of network {reservation.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:
             if self._applied.get(pool) != self.shares.get(pool):
                 message = f"pool {pool} does not reserve them yet. See kubectl describe weavepools"
                 waiting = Condition("Ready", is_true=False, reason="Waiting", message=message)
                 return waiting, Result(wait_for=[Topic("reserved", pool)])
-        if users := await users_of(self._manager.daemon, wanted.network, wanted.addresses):
+        if users := await users_of(self._manager.daemon, reservation.network, reservation.addresses):
             message = f"no other pod gets these addresses, but some are in use: {listed(users)}"
             return Condition("Ready", is_true=True, reason="InUse", message=message), Result(IN_USE_RETRY_S)
         message = "only a pod that asks for exactly one of these addresses gets it"
@@ -192,16 +192,16 @@ def overlaps(
 ) -> list[tuple[str, Key, str]]:
     """Returns every overlap of a pool with a reservation, as (pool name, reservation key, range)."""
     spans = [
-        (wanted.network, family, addresses, owner)
+        (owned.network, family, addresses, owner)
         for owners in (pools, reservations)
-        for owner, wanted in owners.items()
-        for family, ranges in wanted.addresses.items()
+        for owner, owned in owners.items()
+        for family, ranges in owned.addresses.items()
         for addresses in ranges
     ]
     # Sweep over the ranges in address order, and keep those that reach the current address in `open_spans`.
     # An `owner` is either a pool's name (a string) or a reservation's key (a tuple).
     spans.sort(key=lambda span: (span[0], span[1], span[2].start))
-    found: list[tuple[str, Key, str]] = []
+    result: list[tuple[str, Key, str]] = []
     open_spans: list[tuple[str, Family, Range, str | Key]] = []
     for span in spans:
         _, family, addresses, owner = span
@@ -209,9 +209,9 @@ def overlaps(
             other for other in open_spans if other[:2] == span[:2] and other[2].stop > addresses.start
         ]
         for *_, others, other in open_spans:
-            both = others.meet(addresses)
-            if both and isinstance(owner, str) is not isinstance(other, str):
+            overlap = others.meet(addresses)
+            if overlap and isinstance(owner, str) is not isinstance(other, str):
                 pool, key = (owner, other) if isinstance(owner, str) else (other, owner)
-                found.append((pool, key, format_range(family, both)))  # type: ignore[arg-type]
+                result.append((pool, key, format_range(family, overlap)))  # type: ignore[arg-type]
         open_spans.append(span)
-    return found
+    return result

@@ -122,11 +122,11 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
     ranges = [{"range": entry} if isinstance(entry, str) else dict(entry) for entry in definition["ranges"]]
     table = {key: value for key, value in definition.items() if key not in {"ranges", "name"}}
     for key in ("exclude", "reserve"):  # these mean the same on the pool as on a range
-        listed = [text for entry in ranges for text in entry.pop(key, ())]
+        texts = [text for entry in ranges for text in entry.pop(key, ())]
         if key == "reserve" and shared:
-            listed = texts_of(without(address_set(listed), shared))
-        if listed:
-            table[key] = listed
+            texts = texts_of(without(address_set(texts), shared))
+        if texts:
+            table[key] = texts
     spec = _build_spec(table, ranges)
     for keys in (RANGE_SETTING_KEYS, [key for key in RANGE_SETTING_KEYS if key != "gateway"]):
         short = _build_spec(*_hoist_shared_settings(table, ranges, keys))
@@ -156,20 +156,22 @@ def _hoist_shared_settings(
             shared[key] = list(dict.fromkeys(value for value in values if value))
         elif values[0] is not None and all(value == values[0] for value in values):
             shared[key] = values[0]
-    left = [{key: value for key, value in entry.items() if key not in shared} for entry in ranges]
-    return {**shared, **table}, left
+    stripped_ranges = [{key: value for key, value in entry.items() if key not in shared} for entry in ranges]
+    return {**shared, **table}, stripped_ranges
 
 
 def _build_spec(table: Mapping[str, Any], ranges: Sequence[Mapping[str, Any]]) -> Table:
     plain = [entry["range"] for entry in ranges if len(entry) == 1]
     subnets = [
-        {camel(key): _value(key, value) for key, value in entry.items()} for entry in ranges if len(entry) > 1
+        {camel(key): _spec_value(key, value) for key, value in entry.items()}
+        for entry in ranges
+        if len(entry) > 1
     ]
-    spec = {camel(key): _value(key, value) for key, value in table.items()}
+    spec = {camel(key): _spec_value(key, value) for key, value in table.items()}
     return {**({"ranges": plain} if plain else {}), **({"subnets": subnets} if subnets else {}), **spec}
 
 
-def _value(key: str, value: Any) -> Any:
+def _spec_value(key: str, value: Any) -> Any:
     if key == "gateway":
         return value if isinstance(value, str) else ",".join(value) or NO_GATEWAY
     return str(value) if key in _COUNTS and value > INTEGER_MAX else value
@@ -195,19 +197,21 @@ def usable_in(table: Table) -> AddressSet:
 
 def without(addresses: AddressSet, others: AddressSet) -> AddressSet:
     """Returns the set difference: the addresses that are not in `others`."""
-    left = {family: subtract(ranges, others.get(family, ())) for family, ranges in addresses.items()}
-    return {family: ranges for family, ranges in left.items() if ranges}
+    by_family = {family: subtract(ranges, others.get(family, ())) for family, ranges in addresses.items()}
+    return {family: ranges for family, ranges in by_family.items() if ranges}
 
 
-def common(addresses: AddressSet, others: AddressSet) -> AddressSet:
+def intersection_of(addresses: AddressSet, others: AddressSet) -> AddressSet:
     """Returns the intersection of two address sets."""
     return without(addresses, without(addresses, others))
 
 
-def joined(*sets: AddressSet) -> AddressSet:
+def union_of(*sets: AddressSet) -> AddressSet:
     """Returns the union of the address sets."""
-    found = {family: union(part for each in sets for part in each.get(family, ())) for family in Family}
-    return {family: ranges for family, ranges in found.items() if ranges}
+    by_family = {
+        family: union(part for addresses in sets for part in addresses.get(family, ())) for family in Family
+    }
+    return {family: ranges for family, ranges in by_family.items() if ranges}
 
 
 def addresses_in(tables: Iterable[Table]) -> AddressSet:
@@ -222,10 +226,10 @@ def address_set(texts: Iterable[str]) -> AddressSet:
     Raises:
         ValueError: one of the strings is not a valid range.
     """
-    found: dict[Family, list[Range]] = {}
+    by_family: dict[Family, list[Range]] = {}
     for family, addresses in map(parse_range, texts):
-        found.setdefault(family, []).append(addresses)
-    return {family: union(ranges) for family, ranges in found.items()}
+        by_family.setdefault(family, []).append(addresses)
+    return {family: union(ranges) for family, ranges in by_family.items()}
 
 
 def texts_of(addresses: AddressSet) -> list[str]:

@@ -41,7 +41,7 @@ from weaveipam.controller.pools.spec import (
     Table,
     address_set,
     addresses_in,
-    common,
+    intersection_of,
     is_same,
     ranges_of,
     reserved_in,
@@ -191,7 +191,7 @@ class PoolSync:
         # them. The status alone does not identify them all, because a derived pool gains addresses together
         # with their reservations, before the status is updated.
         recorded = (*(item.get("status") or {}).get("reserved", ()), *self._reservations.shares.get(pool, ()))
-        still_reserved = common(address_set(recorded), reserved_in(table))
+        still_reserved = intersection_of(address_set(recorded), reserved_in(table))
         if is_same(table_of(item, texts_of(still_reserved)), parse_pool(table)):
             return item
         reserved_by_spec = address_set((item.get("spec") or {}).get("reserve") or ())
@@ -283,7 +283,7 @@ class PoolSync:
             for name, table in self._pools.tables.items()
             if name != wanted["name"] and may_shrink(table)
             if table.get("network", DEFAULT_NETWORK) == wanted["network"]
-            if common(addresses_in([table]), addresses)
+            if intersection_of(addresses_in([table]), addresses)
         ]
 
     async def note_reserved(self, item: Object, reserved: Collection[str]) -> Object:
@@ -345,7 +345,7 @@ def _omitted_import(table: Table, wanted: Table) -> Table:
         with suppress(ValueError):  # the daemon explains what is wrong
             reserved_by_spec = wanted.get("reserve", ())
             if lost := without(
-                common(reserved_in(table), addresses_in([wanted])), address_set(reserved_by_spec)
+                intersection_of(reserved_in(table), addresses_in([wanted])), address_set(reserved_by_spec)
             ):
                 return {
                     "labels": {**labels, DIGEST_LABEL: digest},

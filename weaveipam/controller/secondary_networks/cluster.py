@@ -16,7 +16,7 @@ from contextlib import suppress
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reservations import RESERVATIONS
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, joined
+from weaveipam.controller.pools.spec import AddressSet, Table, address_set, union_of
 from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, reduce_nad
 from weaveipam.controller.secondary_networks.static_ips import StaticIp, static_ips_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -43,22 +43,22 @@ class ClusterAccess:
 
     def reserved_in(self, network: str) -> AddressSet:
         """Returns the addresses that WeaveReservations reserve in a network."""
-        found: list[AddressSet] = []
+        reserved: list[AddressSet] = []
         for item in self._reservations.objects.values():
             if (item["spec"].get("network") or DEFAULT_NETWORK) == network:
                 with suppress(ValueError):  # the reservation's own condition reports this
-                    found.append(address_set(item["spec"]["addresses"]))
-        return joined(*found)
+                    reserved.append(address_set(item["spec"]["addresses"]))
+        return union_of(*reserved)
 
     async def list_static_ips(self, fields: str = "") -> defaultdict[str, list[StaticIp]]:
         """Returns the static IPs that pods request, by NAD. `fields` is a field selector for the pods."""
         pods = await self.manager.client.listing(
-            PODS, fields=fields, keep=lambda it: {"ips": static_ips_of(it)}
+            PODS, fields=fields, keep=lambda pod_item: {"ips": static_ips_of(pod_item)}
         )
-        found: defaultdict[str, list[StaticIp]] = defaultdict(list)
+        by_nad: defaultdict[str, list[StaticIp]] = defaultdict(list)
         for ip in (ip for pod in pods.items for ip in pod["ips"]):
-            found[ip.nad].append(ip)
-        return found
+            by_nad[ip.nad].append(ip)
+        return by_nad
 
     async def set_ranges(self, pool: str, ranges: list[Table]) -> None:
         """

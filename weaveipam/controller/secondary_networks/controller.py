@@ -109,8 +109,8 @@ class NadReconciler:
             unused = {str(nad) for nad in rangeless if not requested[str(nad)]}
             for nad in rangeless:
                 events[nad] += filter(None, [advise_pool(layout, nad, requested[str(nad)])])
-        for nad, found in events.items():
-            for event in found:
+        for nad, nad_events in events.items():
+            for event in nad_events:
                 if event.reason != NOT_IMPORTED:
                     await self._manager.recorder.record(NADS, items[nad], event)
         for name, namespace in unlabelled_imports(layout).items():

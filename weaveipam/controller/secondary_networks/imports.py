@@ -37,7 +37,7 @@ def unlabelled_imports(layout: Layout) -> dict[str, str]:
     for nad in layout.nads:
         for pool in layout.pools_in(layout.network_of(nad), nad.addresses):
             namespaces[pool["name"]].add(nad.namespace)
-    shared = (layout.pools[name] for name, found in namespaces.items() if len(found) > 1)
+    shared = (layout.pools[name] for name, pool_namespaces in namespaces.items() if len(pool_namespaces) > 1)
     return {
         pool["name"]: min(namespaces[pool["name"]])
         for pool in shared

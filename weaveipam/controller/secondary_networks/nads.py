@@ -40,10 +40,10 @@ class Nad(NamedTuple):
     def addresses(self) -> AddressSet:
         """All addresses that the NAD's ranges can assign."""
         parts = self.ipam.addresses
-        found = {
+        by_family = {
             family: union(part for part_family, part in parts if part_family is family) for family in Family
         }
-        return {family: ranges for family, ranges in found.items() if ranges}
+        return {family: ranges for family, ranges in by_family.items() if ranges}
 
     @property
     def is_rangeless(self) -> bool:
@@ -77,8 +77,8 @@ class NetworkIndex:
     def overlapping(self, network: str, addresses: AddressSet) -> list[str]:
         """Returns the sorted names of the owners that have any of these addresses."""
         index = self._ranges[network]
-        found = (index.overlapping(family, part) for family, parts in addresses.items() for part in parts)
-        return sorted({owner for owners in found for owner in owners})
+        matches = (index.overlapping(family, part) for family, parts in addresses.items() for part in parts)
+        return sorted({owner for owners in matches for owner in owners})
 
 
 class Layout:

@@ -30,10 +30,10 @@ from weaveipam.controller.pools.spec import (
     Table,
     address_set,
     addresses_in,
-    common,
-    joined,
+    intersection_of,
     ranges_of,
     texts_of,
+    union_of,
     without,
 )
 from weaveipam.controller.secondary_networks.imports import imported_subnet
@@ -87,7 +87,7 @@ class Planner:
         self._foreign_addresses: dict[str, AddressSet] = {}
         for nad in foreign:
             self._foreign_index.add(layout.network_of(nad), nad.addresses, str(nad))
-            self._foreign_addresses[str(nad)] = joined(
+            self._foreign_addresses[str(nad)] = union_of(
                 self._foreign_addresses.get(str(nad), {}), nad.addresses
             )
 
@@ -96,7 +96,7 @@ class Planner:
         return [self._layout.pools[name] for name in names]
 
     def _is_imported(self, nad: Nad) -> bool:
-        subnets = joined(*map(imported_subnet, self._imported_pools(nad)))
+        subnets = union_of(*map(imported_subnet, self._imported_pools(nad)))
         return bool(subnets) and not without(nad.addresses, subnets)
 
     def plan(self, nad: Nad) -> NadPlan:
@@ -114,7 +114,9 @@ class Planner:
             return NadPlan({}, (obstacle,))
         events = [*_conflicts_with_pools(nad, pools)]
         if others := self._foreign_index.overlapping(network, missing):
-            conflicting = common(missing, joined(*(self._foreign_addresses[name] for name in others)))
+            conflicting = intersection_of(
+                missing, union_of(*(self._foreign_addresses[name] for name in others))
+            )
             events.append(
                 _conflict(conflicting, f"whereabouts manages for {listed(others)} until it is imported")
             )
@@ -172,7 +174,9 @@ def _conflicts_with_pools(nad: Nad, pools: Iterable[Table]) -> Iterator[Event]:
                 continue  # a pool serves any range that it contains
         else:
             continue
-        yield _conflict(common(nad.addresses, address_set(ranges_of(pool))), f"pool {pool['name']} {use}")
+        yield _conflict(
+            intersection_of(nad.addresses, address_set(ranges_of(pool))), f"pool {pool['name']} {use}"
+        )
 
 
 def _conflict(addresses: AddressSet, user: str) -> Event:
@@ -205,18 +209,31 @@ class RunningPods:
         networks = {str(nad): layout.network_of(nad) for nad in layout.nads}
         self._other_nads = other_nads
         self._used: defaultdict[str, RangeIndex[PodAddress]] = defaultdict(RangeIndex)
-        for used in sorted(addresses, key=lambda used: used.address):
-            single = Range(used.address, used.address + 1)
-            self._used[networks.get(used.nad, DEFAULT_NETWORK)].add(used.family, single, used)
+        for pod_address in sorted(addresses, key=lambda pod_address: pod_address.address):
+            single = Range(pod_address.address, pod_address.address + 1)
+            self._used[networks.get(pod_address.nad, DEFAULT_NETWORK)].add(
+                pod_address.family, single, pod_address
+            )
 
     def limit(self, network: str, plan: NadPlan) -> NadPlan:
         """Removes the addresses in use from a plan, or all addresses if another IPAM plugin assigns any."""
         parts = ((family, part) for family, ranges in plan.missing.items() for part in ranges)
-        users = [used for place in parts for used in self._used[network].overlapping(*place)]
+        users = [
+            pod_address
+            for family_and_range in parts
+            for pod_address in self._used[network].overlapping(*family_and_range)
+        ]
         if not users:
             return plan
-        pods = listed(sorted({f"{used.pod} ({format_address(used.family, used.address)})" for used in users}))
-        if any("/" not in used.nad or used.nad in self._other_nads for used in users):
+        pods = listed(
+            sorted(
+                {
+                    f"{pod_address.pod} ({format_address(pod_address.family, pod_address.address)})"
+                    for pod_address in users
+                }
+            )
+        )
+        if any("/" not in pod_address.nad or pod_address.nad in self._other_nads for pod_address in users):
             message = (
                 f"the range gets no pool while another IPAM plugin assigns addresses in it, as to {pods}. "
                 f"Switch that network to weaveipam too, or use another range. {OTHER_VLAN}"
@@ -226,5 +243,5 @@ class RunningPods:
             f"new pods do not get the addresses that these pods have from an earlier configuration: {pods}. "
             "The pool gets each address when its pod is gone"
         )
-        in_use = address_set(format_address(used.family, used.address) for used in users)
+        in_use = address_set(format_address(pod_address.family, pod_address.address) for pod_address in users)
         return NadPlan(without(plan.missing, in_use), (*plan.events, Event("AddressesInUse", message)))

@@ -52,15 +52,15 @@ class StaticIp(NamedTuple):
 def static_ips_of(pod: Object) -> list[StaticIp]:
     """Returns the static IPs that a pod requests from Multus. Parsing stops at an invalid entry."""
     metadata = pod["metadata"]
-    found: list[StaticIp] = []
+    ips: list[StaticIp] = []
     with suppress(ValueError, TypeError, AttributeError, KeyError, RecursionError):
         for selection in json.loads((metadata.get("annotations") or {}).get(NETWORKS, "[]")):
             nad = f"{selection.get('namespace') or metadata['namespace']}/{selection['name']}"
             for text in selection.get("ips") or ():
                 family, address = parse_address(text.partition("/")[0])
                 length = ip_interface(text).network.prefixlen if "/" in text else _USUAL_LENGTH[family]
-                found.append(StaticIp(nad, family, address, length))
-    return found
+                ips.append(StaticIp(nad, family, address, length))
+    return ips
 
 
 def advise_pool(layout: Layout, nad: Nad, requested: Sequence[StaticIp]) -> Event | None:
@@ -103,13 +103,15 @@ def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Tabl
     """Returns the WeavePool spec fields that cover the hints' subnets, except for parts in other pools."""
     ranges: list[str] = []
     parts: list[Table] = []
-    for family, subnet, length in sorted({(it.family, _subnet(it), it.prefix_length) for it in hints}):
-        taken = addresses_in(layout.pools_in(network, {family: (subnet,)})).get(family, ())
-        if not taken:
+    for family, subnet, length in sorted(
+        {(hint.family, _subnet(hint), hint.prefix_length) for hint in hints}
+    ):
+        pooled = addresses_in(layout.pools_in(network, {family: (subnet,)})).get(family, ())
+        if not pooled:
             ranges.append(format_range(family, subnet))
             continue
-        free = subtract([subnet], (*taken, *edges(family, length, subnet)))
-        hinted = {it.address for it in hints if it.family is family}
+        free = subtract([subnet], (*pooled, *edges(family, length, subnet)))
+        hinted = {hint.address for hint in hints if hint.family is family}
         # Only a few ranges fit into an event, so those that contain requested addresses come first.
         ordered = sorted((not any(address in part for address in hinted), part) for part in free)
         parts += ({"range": format_range(family, part), "prefixLength": length} for _, part in ordered)

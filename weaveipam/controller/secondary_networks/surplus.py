@@ -27,9 +27,9 @@ from weaveipam.controller.pools.spec import (
     Table,
     address_set,
     addresses_in,
-    common,
-    joined,
+    intersection_of,
     texts_of,
+    union_of,
     without,
 )
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
@@ -87,8 +87,8 @@ class SurplusCollector:
         if due := sorted(self._unused.keys() & before.keys()):
             confirmed = await self._confirm_surplus()
             for name in due:
-                addresses = common(self._unused[name].addresses, before[name].addresses)
-                await self._remove(name, common(addresses, confirmed.get(name, {})))
+                addresses = intersection_of(self._unused[name].addresses, before[name].addresses)
+                await self._remove(name, intersection_of(addresses, confirmed.get(name, {})))
         if not surplus:
             return None
         return Result(GRACE_S if self._unused.keys() - before.keys() else IN_USE_S)
@@ -109,7 +109,7 @@ class SurplusCollector:
         for name, pool in layout.pools.items():
             if name in named or not may_shrink(pool):
                 continue
-            remaining = without(addresses_in([pool]), joined(*needed[name]))
+            remaining = without(addresses_in([pool]), union_of(*needed[name]))
             if (
                 remaining
                 and (remaining := without(remaining, self._withheld_addresses(pool)))
@@ -127,7 +127,7 @@ class SurplusCollector:
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)
-        must_stay = must_stay or bool(common(self._withheld_addresses(pool), addresses_in([pool])))
+        must_stay = must_stay or bool(intersection_of(self._withheld_addresses(pool), addresses_in([pool])))
         if not must_stay or not usable or without(usable, surplus):
             return surplus
         family = min(usable)
@@ -157,18 +157,24 @@ class SurplusCollector:
         allocations: list[Allocation] = []
         unreachable_owners: set[str] = set()
         for family, parts in surplus.items():
-            (hull,) = texts_of({family: (Range(parts[0].start, parts[-1].stop),)})
-            listing = await daemon.listing(network=network, pool=pool["name"], within=hull)
+            (covering_range,) = texts_of({family: (Range(parts[0].start, parts[-1].stop),)})
+            listing = await daemon.listing(network=network, pool=pool["name"], within=covering_range)
             allocations += listing.allocations
             unreachable_owners.update(member.incarnation for member in listing.unanswered)
         if unreachable_owners and network not in by_owner:
             by_owner[network] = await self._read_owners(network)
-        unreachable = joined(
-            *(common(surplus, by_owner[network].get(owner, {})) for owner in unreachable_owners)
+        unreachable = union_of(
+            *(intersection_of(surplus, by_owner[network].get(owner, {})) for owner in unreachable_owners)
         )
-        in_use = joined(*(_addresses_of(it) for it in allocations if not it.key.startswith(GATEWAY)))
-        gateways = [it for it in allocations if it.key.startswith(GATEWAY)]
-        return _Unused(without(surplus, joined(in_use, unreachable)), gateways)
+        in_use = union_of(
+            *(
+                _addresses_of(allocation)
+                for allocation in allocations
+                if not allocation.key.startswith(GATEWAY)
+            )
+        )
+        gateways = [allocation for allocation in allocations if allocation.key.startswith(GATEWAY)]
+        return _Unused(without(surplus, union_of(in_use, unreachable)), gateways)
 
     async def _read_owners(self, network: str) -> dict[str, AddressSet]:
         """Returns the addresses that each daemon owns in a network, keyed by the daemon's incarnation."""
@@ -192,7 +198,7 @@ class SurplusCollector:
             remaining = without(addresses_in([pool]), addresses)
             try:
                 for gateway in self._unused[name].gateways:
-                    if common(_addresses_of(gateway), addresses):
+                    if intersection_of(_addresses_of(gateway), addresses):
                         await self._manager.daemon.release(gateway)
                 if remaining:
                     await self._cluster.set_ranges(name, restrict_ranges(pool, remaining))
@@ -203,7 +209,7 @@ class SurplusCollector:
                 return
         message = f"removed {listed(texts_of(addresses))}, which no NetworkAttachmentDefinition needs"
         reason = "PoolNarrowed" if remaining else "PoolDeleted"
-        self._manager.log.found(Event(reason, message, is_warning=False), f"WeavePool {name}")
+        self._manager.log.event(Event(reason, message, is_warning=False), f"WeavePool {name}")
 
 
 def _addresses_of(allocation: Allocation) -> AddressSet:

@@ -123,9 +123,9 @@ class AddressTable:
 
     def use(self, sources: Iterable[AddressSource]) -> None:
         """Sets the sources whose free lists the table maintains. A new source must be entirely free."""
-        known = {subrange for _, subrange in self._subranges}
+        tracked = {subrange for _, subrange in self._subranges}
         self._subranges = [(source, subrange) for source in sources for subrange in source.subranges]
-        for subrange in (subrange for _, subrange in self._subranges if subrange not in known):
+        for subrange in (subrange for _, subrange in self._subranges if subrange not in tracked):
             for ip, is_used in self._held.items():
                 if ip in subrange:
                     subrange.free_list.hold(ip)
@@ -234,8 +234,8 @@ class AddressTable:
 
     def is_withheld(self, ip: AddressRange) -> bool:
         """Returns whether an address must be skipped for a Service that does not request it explicitly."""
-        kept = (self.blocked, self.in_use, self._only_on_request, self.requested.by_address)
-        return any(ip in addresses for addresses in kept)
+        withheld = (self.blocked, self.in_use, self._only_on_request, self.requested.by_address)
+        return any(ip in addresses for addresses in withheld)
 
     def _update_users(self, service: Service, ips: Iterable[AddressRange], step: int) -> None:
         """Adds a Service to the users of some addresses if `step` is 1, or removes it if `step` is -1."""

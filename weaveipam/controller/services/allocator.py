@@ -25,7 +25,7 @@ from weaveipam.client.responses import Member
 from weaveipam.controller.allocations import RESYNC_S, DaemonAllocations, TakenError, UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import AddressSet, joined, without
+from weaveipam.controller.pools.spec import AddressSet, union_of, without
 from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable, key_for, labels_for
 from weaveipam.controller.services.fencing import Fence, LeaderCheck
@@ -95,7 +95,7 @@ class ServiceAllocator:
         """
         unavailable = self._allocations.unavailable()
         if unavailable.ranges and (not_exclusive := without(unavailable.ranges, self._ledger.exclusive())):
-            return unavailable._replace(ranges=joined(not_exclusive, self._unpooled.ranges))
+            return unavailable._replace(ranges=union_of(not_exclusive, self._unpooled.ranges))
         return self._unpooled
 
     async def begin(self, fence: Fence) -> None:
@@ -222,10 +222,10 @@ class ServiceAllocator:
         """Loads all allocations into the table, which queues those that no Service uses for release."""
         await self._allocations.refresh_pools()
         await self._allocations.refresh()
-        found = {held[0].ip: key for key, held in self._allocations.by_key.items()}
-        for ip in self.table.allocated | found:
-            if self.table.allocated.get(ip) != found.get(ip):
-                self.table.note_allocation(ip, found.get(ip))
+        keys_by_address = {allocations[0].ip: key for key, allocations in self._allocations.by_key.items()}
+        for ip in self.table.allocated | keys_by_address:
+            if self.table.allocated.get(ip) != keys_by_address.get(ip):
+                self.table.note_allocation(ip, keys_by_address.get(ip))
 
     async def _resync(self, _key: None) -> Result:
         await self.refresh()
@@ -236,14 +236,18 @@ class ServiceAllocator:
     def note_members(self, members: Iterable[Member]) -> None:
         """Schedules a resync if a member has joined, failed, returned or been removed."""
         before = self._members
-        self._members = {(it["name"], it["incarnation"], it["state"], it["removed"]) for it in members}
+        self._members = {
+            (member["name"], member["incarnation"], member["state"], member["removed"]) for member in members
+        }
         if before and before != self._members:
             self._resyncs.add_after(None, RETRY_S)
 
     def _enqueue_unallocated(self) -> None:
         """Requeues the Services that have an address which no daemon has allocated."""
         services = self.table.services.values()
-        self._services.add_all(it.key for it in services if not all(map(self.is_allocated, it.addresses)))
+        self._services.add_all(
+            service.key for service in services if not all(map(self.is_allocated, service.addresses))
+        )
 
     def groups_changed(self, ranges: AddressSet) -> None:
         """Records the ranges of all groups, and schedules their addition to the cluster's pools."""

@@ -85,11 +85,11 @@ class ServicePlan:
     def has(self, ip: AddressRange, group: str) -> bool:
         """Returns whether the plan includes an address, unless it is from another group's external IPAM."""
         source = self.addresses.get(ip)
-        return ip in self.addresses and not (source and source.manager and source.name != group)
+        return ip in self.addresses and not (source and source.external_ipam and source.name != group)
 
-    def fail(self, error: WaitError, has: dict[AddressRange, AddressSource | None]) -> None:
+    def fail(self, error: WaitError, current: dict[AddressRange, AddressSource | None]) -> None:
         """Records that the new addresses are unavailable, and falls back to the Service's current ones."""
-        self.addresses = has
+        self.addresses = current
         if self.is_optional:
             self.external_request = None
         else:
@@ -107,12 +107,14 @@ def sources_of(service: Service, catalog: Catalog) -> dict[AddressRange, Address
     annotated_group = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))
     if annotated_group and service.has_source_record:
         annotated_group = None  # the status takes precedence, because users can write the annotation
-    found: dict[AddressRange, AddressSource | None] = {}
+    sources: dict[AddressRange, AddressSource | None] = {}
     for ip in service.addresses:
         group = managed.get(ip)
-        source = group if group and group.manager else catalog.source_of(ip, service)
-        found[ip] = source or (annotated_group if annotated_group and annotated_group.manager else None)
-    return found
+        source = group if group and group.external_ipam else catalog.source_of(ip, service)
+        sources[ip] = source or (
+            annotated_group if annotated_group and annotated_group.external_ipam else None
+        )
+    return sources
 
 
 def decide(service: Service, state: ClusterState) -> ServicePlan:
@@ -120,8 +122,8 @@ def decide(service: Service, state: ClusterState) -> ServicePlan:
     plan = _Decision(service, state).make()
     if plan.wait and plan.addresses and service.specified_addresses and _is_deadlocked(service, state):
         # Break the cycle. The table holds the released addresses for the Services that request them.
-        wanted = parse_ips(service.specified_addresses)
-        plan.addresses = {ip: source for ip, source in plan.addresses.items() if ip in wanted}
+        requested = parse_ips(service.specified_addresses)
+        plan.addresses = {ip: source for ip, source in plan.addresses.items() if ip in requested}
     return plan
 
 
@@ -217,7 +219,7 @@ class _Decision:
                 self._check_sharing_key(ip, source)
                 plan.addresses[ip] = source
         if without_source := [ip for ip, source in missing.items() if source is None]:
-            self._request_from_manager(self._manager_for(without_source[0]), addresses=without_source)
+            self._request_from_ipam(self._external_group_for(without_source[0]), addresses=without_source)
         if missing and service.uses_load_balancer_ip:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
             plan.notes.append(Event("DeprecationWarning", message, is_warning=False))
@@ -237,7 +239,7 @@ class _Decision:
         message = f"the Service has no family IPv{ips[0].family:d} for {ips[0]}. Change spec.ipFamilies"
         raise WaitError("WrongFamily", message)
 
-    def _manager_for(self, ip: AddressRange) -> AddressSource:
+    def _external_group_for(self, ip: AddressRange) -> AddressSource:
         """Returns the group whose external IPAM is asked for an address that is in no known range."""
         try:
             first = self._candidates()[0]
@@ -245,7 +247,7 @@ class _Decision:
             if self._service.names:
                 raise
         else:
-            if first.manager:
+            if first.external_ipam:
                 return first
         message = f"{ip} is in no group, and in no pool for Services. Add it to one, or ask for another one"
         raise WaitError("AddressNotInPool", message)
@@ -272,7 +274,7 @@ class _Decision:
 
     def _check_sharing_key(self, ip: AddressRange, source: AddressSource) -> None:
         """Raises `WaitError` if the Service requests an unused address, but its sharing key has another."""
-        bound = [
+        shareable = [
             shared
             for shared in shared_addresses.shareable_addresses(
                 self._service, ip.family, [source], self._table
@@ -280,10 +282,10 @@ class _Decision:
             # Services that all move to the new address would otherwise wait for each other.
             if any(ip not in other.requested for other in self._table.users(shared).values())
         ]
-        if bound and not self._table.users(ip).keys() - {self._service.key}:
+        if shareable and not self._table.users(ip).keys() - {self._service.key}:
             key = self._service.sharing_key
             message = (
-                f"the sharing key {key!r} has {bound[0]} already. Ask for this address, or change the key"
+                f"the sharing key {key!r} has {shareable[0]} already. Ask for this address, or change the key"
             )
             raise WaitError("SharingConflict", message, topics.sharing(key))
 
@@ -310,9 +312,9 @@ class _Decision:
             plan.addresses = self._still_matching(current, sources, is_multi=is_multi)
         if is_multi:
             self._add_from_each_range(sources)
-        elif sources[0].manager:
+        elif sources[0].external_ipam:
             if missing := self._missing_families():
-                self._request_from_manager(
+                self._request_from_ipam(
                     sources[0], families=missing[:1] if self._is_optional(missing[-1]) else missing
                 )
                 plan.is_optional = self._is_optional(missing[0])
@@ -328,8 +330,8 @@ class _Decision:
 
     def _is_multi_pool(self, source: AddressSource) -> bool:
         """Returns whether the Service gets an address from every range. Its annotation takes priority."""
-        wanted = self._service.flag(MULTI_POOL)
-        return source.is_multi if wanted is None else wanted
+        annotated = self._service.flag(MULTI_POOL)
+        return source.is_multi if annotated is None else annotated
 
     def _is_optional(self, family: Family) -> bool:
         """Returns whether a family is the second one of a `PreferDualStack` Service."""
@@ -350,20 +352,25 @@ class _Decision:
         is_multi: bool,
     ) -> dict[AddressRange, AddressSource | None]:
         """Returns those of the Service's current addresses that still match its annotations."""
-        kept: dict[AddressRange, AddressSource | None] = {}
+        matching: dict[AddressRange, AddressSource | None] = {}
         for ip, source in current.items():
-            is_first = is_multi or all(other.family is not ip.family for other in kept)
-            bound = self._shareable(ip.family, sources)
-            if source in sources and is_first and (not bound or ip in bound) and not self._is_retired(ip):
-                kept[ip] = source
-        return kept
+            is_first = is_multi or all(other.family is not ip.family for other in matching)
+            shareable = self._shareable(ip.family, sources)
+            if (
+                source in sources
+                and is_first
+                and (not shareable or ip in shareable)
+                and not self._must_vacate(ip)
+            ):
+                matching[ip] = source
+        return matching
 
     def _shareable(self, family: Family, sources: Sequence[AddressSource]) -> list[AddressRange]:
         """Returns the addresses that the Service can share through its sharing key."""
-        bound = shared_addresses.shareable_addresses(self._service, family, sources, self._table)
-        return [ip for ip in bound if not self._is_retired(ip)]
+        shareable = shared_addresses.shareable_addresses(self._service, family, sources, self._table)
+        return [ip for ip in shareable if not self._must_vacate(ip)]
 
-    def _is_retired(self, ip: AddressRange) -> bool:
+    def _must_vacate(self, ip: AddressRange) -> bool:
         """
         Returns whether a re-evaluated Service must give up an address that its pool has reserved.
 
@@ -380,7 +387,7 @@ class _Decision:
         is_claimed = any(ip in user.requested or source.preallocated.get(ip) == user.name for user in users)
         return subrange.free_list.is_reserved(ip) and not is_claimed
 
-    def _request_from_manager(
+    def _request_from_ipam(
         self, source: AddressSource, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
     ) -> None:
         """Adds a request to the plan that asks an external IPAM for specific addresses or IP families."""
@@ -390,10 +397,10 @@ class _Decision:
         for ip in addresses:
             shared_addresses.check(service, ip, self._table)
         texts = [ip.address for ip in addresses]
-        wanted = AddressRequest(
+        request = AddressRequest(
             service=service.name, sharing_key=service.sharing_key, addresses=texts, families=families
         )
-        self._plan.external_request = (source, wanted)
+        self._plan.external_request = (source, request)
 
     def _add_family(self, family: Family, sources: Sequence[AddressSource]) -> None:
         """Adds an address of one IP family. If the family is optional, a failure is not an error."""
@@ -408,20 +415,23 @@ class _Decision:
         """Adds one address, from the first of the IP families in which one is available."""
         for family in families:
             if any(
-                self._add_own(it, [each for each in it.subranges if each.family is family]) for it in sources
+                self._add_preallocated_or_previous(
+                    it, [subrange for subrange in it.subranges if subrange.family is family]
+                )
+                for it in sources
             ):
                 return
-            bound = self._shareable(family, sources)
+            shareable = self._shareable(family, sources)
             for source in sources:
                 subranges = [subrange for subrange in source.subranges if subrange.family is family]
-                if bound and source.subrange_of(bound[0]):
-                    self._state.catalog.check_address(bound[0], self._service)
-                    shared_addresses.check(self._service, bound[0], self._table)
-                    self._plan.addresses[bound[0]] = source
+                if shareable and source.subrange_of(shareable[0]):
+                    self._state.catalog.check_address(shareable[0], self._service)
+                    shared_addresses.check(self._service, shareable[0], self._table)
+                    self._plan.addresses[shareable[0]] = source
                     return
                 if source.is_balanced and not self._service.sharing_key:
                     subranges.sort(key=lambda subrange: subrange.used)
-                if not bound and self._add_next_free(source, subranges):
+                if not shareable and self._add_next_free(source, subranges):
                     return
         raise self._no_address_error(families, sources)
 
@@ -436,7 +446,10 @@ class _Decision:
                 if not any(ip in subrange for ip in self._plan.addresses):
                     if source.mode == "local" and not self._has_node_in_subnet(subrange):
                         self._plan.topics.append(topics.NODES)
-                    elif not (self._add_own(source, [subrange]) or self._add_next_free(source, [subrange])):
+                    elif not (
+                        self._add_preallocated_or_previous(source, [subrange])
+                        or self._add_next_free(source, [subrange])
+                    ):
                         self._plan.topics.append(topics.free(source, subrange.family, subrange))
         if not self._plan.addresses and topics.NODES in self._plan.topics:
             message = f"no node that is ready has an address in a subnet of {sources[0]}. Check its subnets"
@@ -450,7 +463,7 @@ class _Decision:
             return "a sharing key"
         if source.is_balanced:
             return "balancePools"
-        if source.manager:
+        if source.external_ipam:
             return "another address manager"
         return ""
 
@@ -462,7 +475,7 @@ class _Decision:
         ips = (ip for node in self._state.nodes.values() for ip in node)
         return any(ip.family is family and ip.addresses.meet(subnet) for ip in ips)
 
-    def _add_own(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
+    def _add_preallocated_or_previous(self, source: AddressSource, subranges: Sequence[Subrange]) -> bool:
         """
         Adds the Service's preallocated address in the ranges, or else its previous address if it is free.
 
@@ -474,9 +487,9 @@ class _Decision:
         """
         if source.is_disabled:
             return False
-        own = [ip for ip, name in source.preallocated.items() if name == self._service.name]
-        own += [ip for ip in self._service.previous if self._may_return_to(ip, source)]
-        for ip in own:
+        candidates = [ip for ip, name in source.preallocated.items() if name == self._service.name]
+        candidates += [ip for ip in self._service.previous if self._may_return_to(ip, source)]
+        for ip in candidates:
             if any(ip in subrange for subrange in subranges):
                 self._check_available(ip, source)
                 self._plan.addresses[ip] = source
@@ -501,9 +514,9 @@ class _Decision:
             if not self._table.is_withheld(ip)
             if self._table.users(ip).keys() == {key}
         ]
-        found = [ip for ip in offered if any(ip in subrange for subrange in subranges)]
+        usable_offers = [ip for ip in offered if any(ip in subrange for subrange in subranges)]
         next_free = (subrange.free_list.next(self._state.unavailable.ranges) for subrange in subranges)
-        if ip := next(iter(found), None) or next(filter(None, next_free), None):
+        if ip := next(iter(usable_offers), None) or next(filter(None, next_free), None):
             self._plan.addresses[ip] = source
         return ip is not None
 
@@ -531,7 +544,7 @@ class _Decision:
             for ip, node in self._table.node_addresses.items()
             if self._table.is_withheld(ip)
         )
-        wanted = (
+        withheld = (
             (ip, f"held for Service {'/'.join(min(keys))}")
             for interests in (self._table.requested, self._table.remembered)
             for ip, keys in interests.by_address.items()
@@ -539,7 +552,7 @@ class _Decision:
         )
         roles = (
             f": {ip} is {role}"
-            for ip, role in chain(self._table.in_use.items(), node_addresses, wanted)
+            for ip, role in chain(self._table.in_use.items(), node_addresses, withheld)
             if any(ip in subrange for _, subrange in subranges)
         )
         message = (

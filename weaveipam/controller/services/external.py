@@ -82,7 +82,7 @@ class ExternalGroup:
         self._is_deleted = False
         self._request_lock = asyncio.Lock()
         # These topics are woken when a request ends, and when the IPAM becomes unavailable.
-        self._idle, self._failing = Topic("idle", name, in_turn=True), Topic("failing", name)
+        self._idle_topic, self._failing_topic = Topic("idle", name, in_turn=True), Topic("failing", name)
         self._retry_at = self._resync_at = self._usage_update_at = 0.0
         self._run_tasks_soon = controller.every(CHANGED_S, self._run_tasks, at_start=True)
 
@@ -116,39 +116,39 @@ class ExternalGroup:
         self.cleared.discard(key)
         if not self.failure:
             self._run_tasks_soon()
-        return Topic("cleared", key), self._failing
+        return Topic("cleared", key), self._failing_topic
 
     async def allocate(
-        self, key: Key, wanted: AddressRequest, prepare: Callable[[], Awaitable[object]]
+        self, key: Key, request: AddressRequest, prepare: Callable[[], Awaitable[object]]
     ) -> list[AddressRange]:
         """
         Requests addresses from the IPAM. The caller must record them in the table before its next `await`.
 
         Args:
             key: The Service's namespace and name.
-            wanted: The addresses or IP families to request.
+            request: The addresses or IP families to request.
             prepare: Called immediately before the request is sent.
 
         Raises:
             BusyError: another request is in progress.
             WaitError: the IPAM has rejected the request, or is unavailable.
         """
-        full = Topic(f"full {self.name}", (*wanted.addresses, *wanted.families), in_turn=True)
+        full_topic = Topic(f"full {self.name}", (*request.addresses, *request.families), in_turn=True)
         if self.outage and (self._request_lock.locked() or self._clock.now() < self._retry_at):
-            raise WaitError("ManagerFailed", self.outage, self._idle, self._failing)
+            raise WaitError("ManagerFailed", self.outage, self._idle_topic, self._failing_topic)
         if self._request_lock.locked():
-            # Including `full` preserves the Service's position among those that wait for a free address.
-            raise BusyError(self._idle, self._failing, full)
+            # Including `full_topic` keeps the Service's position among those waiting for a free address.
+            raise BusyError(self._idle_topic, self._failing_topic, full_topic)
         try:
             async with self._exclusive_client() as client:
                 await prepare()
                 self.cleared.discard(key)
-                ips = list(parse_ips(await client.allocate(wanted)))
+                ips = list(parse_ips(await client.allocate(request)))
         except ManagerUnavailableError as error:
-            raise WaitError("ManagerFailed", str(error), self._idle, self._failing) from None
+            raise WaitError("ManagerFailed", str(error), self._idle_topic, self._failing_topic) from None
         except ManagerError as error:
             reason = "Exhausted" if isinstance(error, FullError) else "ManagerRefused"
-            raise WaitError(reason, str(error), full) from None
+            raise WaitError(reason, str(error), full_topic) from None
         self._schedule_usage_update()
         return ips
 
@@ -160,7 +160,7 @@ class ExternalGroup:
                 yield await self._clients.connect(self.settings)
         except ManagerUnavailableError as error:
             if not self.outage:
-                self._queue.wake(self._failing)
+                self._queue.wake(self._failing_topic)
             self.outage, self._retry_at = str(error), self._clock.now() + RETRY_S
             self._schedule_usage_update(FAILED_S)
             raise
@@ -170,7 +170,7 @@ class ExternalGroup:
         else:
             self.outage = ""
         finally:
-            self._queue.wake(self._idle)
+            self._queue.wake(self._idle_topic)
 
     def _schedule_usage_update(self, in_s: float = CHANGED_S) -> None:
         self._usage_update_at = min(self._usage_update_at, self._clock.now() + in_s)
@@ -187,7 +187,7 @@ class ExternalGroup:
                 async with self._exclusive_client() as client:
                     self.usage = await client.usage()
         except (ManagerError, ApiError, ConfigError) as error:
-            self._manager.log.manager_failed(self.name, error)
+            self._manager.log.external_ipam_failed(self.name, error)
             self.failure = str(error)
             return Result(RETRY_S)
         if self.backlog:
@@ -228,7 +228,7 @@ class ExternalGroup:
                 self._queue.wake(topic)
         if ips:
             message = f"released {', '.join(sorted(map(str, ips)))} in group {self.name}"
-            self._manager.log.found(Event("AddressReleased", message, False), f"Service {'/'.join(key)}")
+            self._manager.log.event(Event("AddressReleased", message, False), f"Service {'/'.join(key)}")
         if key not in self.backlog and (service := self._find(key)) and service.has_finalizer:
             self.cleared.add(key)
             self._queue.wake(Topic("cleared", key))

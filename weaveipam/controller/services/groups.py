@@ -73,7 +73,7 @@ class GroupReconciler:
         if source.namespaces:
             fields["boundNamespaces"] = list(source.namespaces)
         ready = Condition("Ready", True, "Parsed", "Services can get addresses")
-        if source.manager is None:
+        if source.external_ipam is None:
             return fields | _counts(source), ready
         external = self._inventory.externals[source.name]
         if problem := external.outage or external.failure:

@@ -153,13 +153,13 @@ class Inventory:
         self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
         catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}
         table.use(catalog.sources())
-        managers = {name: group.manager for name, group in catalog.groups.items() if group.manager}
-        for name in managers.keys() - self.externals.keys():
+        ipams = {name: group.external_ipam for name, group in catalog.groups.items() if group.external_ipam}
+        for name in ipams.keys() - self.externals.keys():
             self.externals[name] = ExternalGroup(
-                self._controller, name, managers[name], self._clients, self.services, self._queue, table
+                self._controller, name, ipams[name], self._clients, self.services, self._queue, table
             )
         for name, external in self.externals.items():
-            external.use(managers.get(name))
+            external.use(ipams.get(name))
         self._queue.wake(topics.CATALOG)
         self._queue.add_all(table.services)
 

@@ -27,9 +27,9 @@ from weaveipam.controller.pools.spec import (
     Table,
     address_set,
     addresses_in,
-    common,
-    joined,
+    intersection_of,
     texts_of,
+    union_of,
     without,
 )
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES, SERVICES_LABEL
@@ -51,10 +51,10 @@ class ServiceLedger:
         source = Source(CONFIG_MAPS, namespace=manager.namespace, fields=f"metadata.name={NAME}")
         self._informer = controller.informer(source, optional=True)
         self._write_lock = asyncio.Lock()
-        self._required: Collection[str] = ()
+        self._required_pledges: Collection[str] = ()
         """The ledger keys of the pledges that must exist: one for each member and each owner of addresses."""
-        self._required_at = -math.inf
-        self._unknown: set[str] = set()
+        self._members_read_at = -math.inf
+        self._unknown_pledges: set[str] = set()
         """The pledge keys that belonged to no known identity at the last call of `forget_members`."""
 
     @property
@@ -73,19 +73,21 @@ class ServiceLedger:
         The result is empty if the ledger is full.
         """
         ledger = Ledger.of(self._config_map)
-        pledges = {ledger.pledged_by(key) for key in self._required}
+        pledges = {ledger.pledged_by(key) for key in self._required_pledges}
         if not pledges or ledger.data.get(UNRECORDED, "").count(" ") + 1 >= UNRECORDED_MAX:
             return {}
-        shared = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
-        pledged = reduce(common, (address_set(text.split()) for text in pledges))
+        shared_pools = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
+        pledged = reduce(intersection_of, (address_set(text.split()) for text in pledges))
         # A pledge can be outdated, so it counts only for the pools that are still configured for Services.
-        pledged = common(pledged, addresses_in(filter(_holds_services, self._tables())))
-        return without(pledged, joined(addresses_in(shared), self._manager.pools.held(DEFAULT_NETWORK)))
+        pledged = intersection_of(pledged, addresses_in(filter(_holds_services, self._tables())))
+        return without(
+            pledged, union_of(addresses_in(shared_pools), self._manager.pools.held(DEFAULT_NETWORK))
+        )
 
     async def is_exclusive(self, ip: AddressRange) -> bool:
         """Returns whether an address is exclusive, after refreshing the member list if it is stale."""
         await self._read_members()
-        return self._covers(ip)
+        return self._is_exclusive_cached(ip)
 
     async def add(self, ip: AddressRange) -> bool:
         """
@@ -98,7 +100,7 @@ class ServiceLedger:
             texts = Ledger.of(self._config_map).unrecorded
             if ip.address in texts:
                 return True
-            if not self._covers(ip):
+            if not self._is_exclusive_cached(ip):
                 return False
             # If a daemon has marked the pool as shared since the check above, this patch fails with a
             # conflict.
@@ -134,8 +136,8 @@ class ServiceLedger:
             item = self._config_map
             await self._read_members()
             pledges = {key for key in data if key.startswith(PLEDGE)}
-            before, self._unknown = self._unknown, pledges.difference(self._required)
-            gone = before & self._unknown
+            before, self._unknown_pledges = self._unknown_pledges, pledges.difference(self._required_pledges)
+            gone = before & self._unknown_pledges
             used = {RANGES + data[key] for key in pledges - gone}
             gone.update(key for key in data if key.startswith(RANGES) and key not in used)
             if gone:
@@ -148,15 +150,15 @@ class ServiceLedger:
         A daemon may allocate such an address and then fail before it has withdrawn its pledge. That stale
         pledge must not become valid again if the pool is later configured for Services.
         """
-        if not self._narrowed(self._config_map):
+        if not self._narrow_entries(self._config_map):
             return
         async with self._write_lock:
             item = self._config_map
             await self._manager.pools.refresh()  # the pledge may be newer than the cached pools
-            if data := self._narrowed(item):
+            if data := self._narrow_entries(item):
                 await self._informer.patch(item, {"data": data})
 
-    def _narrowed(self, item: Object) -> dict[str, str]:
+    def _narrow_entries(self, item: Object) -> dict[str, str]:
         """Returns replacement entries for the pledges that cover pools which are not for Services."""
         ledger = Ledger.of(item)
         pledges = {key: ledger.pledged_by(key) for key in ledger.data if key.startswith(PLEDGE)}
@@ -167,7 +169,7 @@ class ServiceLedger:
         remaining = {
             text: texts_of(without(pledged, unprotected))
             for text in set(pledges.values())
-            if common(pledged := address_set(text.split()), unprotected)
+            if intersection_of(pledged := address_set(text.split()), unprotected)
         }
         data: dict[str, str] = {}
         for key, text in pledges.items():
@@ -180,19 +182,24 @@ class ServiceLedger:
         tables = self._manager.pools.tables.values()
         return [table for table in tables if table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK]
 
-    def _covers(self, ip: AddressRange) -> bool:
+    def _is_exclusive_cached(self, ip: AddressRange) -> bool:
         return not without({ip.family: (ip.addresses,)}, self.exclusive())
 
     async def _read_members(self) -> None:
         daemon, now = self._manager.daemon, self._manager.clock.now()
-        if now < self._required_at + MEMBER_CACHE_S:
+        if now < self._members_read_at + MEMBER_CACHE_S:
             return
-        members = [it for it in await daemon.members() if not it["removed"] and it["state"] != "left"]
+        members = [
+            member for member in await daemon.members() if not member["removed"] and member["state"] != "left"
+        ]
         # Only the ring lists a daemon's earlier identities, and members that gossip has forgotten.
         runs = await daemon.ring(DEFAULT_NETWORK)
-        identities = {(it["name"], it["incarnation"]) for it in members}
+        identities = {(member["name"], member["incarnation"]) for member in members}
         identities.update((run["owner"], run["owner_incarnation"]) for run in runs)
-        self._required, self._required_at = {pledge_key(*identity) for identity in identities}, now
+        self._required_pledges, self._members_read_at = (
+            {pledge_key(*identity) for identity in identities},
+            now,
+        )
 
 
 def _holds_services(table: Table) -> bool:

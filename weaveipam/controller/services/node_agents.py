@@ -21,7 +21,7 @@ def announcers_of(agents: Iterable[Object]) -> tuple[Announcers, ...]:
     As in PureLB, agents with a node selector come first, and ties are broken by namespace and name. Agents
     without a `local` section or with an invalid selector are skipped.
     """
-    found = []
+    announcers = []
     for agent in sorted(agents, key=key_of):
         spec = agent.get("spec") or {}
         try:
@@ -29,9 +29,11 @@ def announcers_of(agents: Iterable[Object]) -> tuple[Announcers, ...]:
         except FormatError:
             continue
         if spec.get("local") is not None:
-            found.append(Announcers(str(selector), _interfaces(spec["local"])))
+            announcers.append(Announcers(str(selector), _interfaces(spec["local"])))
     # If no entry has a selector or interfaces, nothing is restricted.
-    return tuple(sorted(found, key=lambda entry: not entry.selector)) if any(map(any, found)) else ()
+    return (
+        tuple(sorted(announcers, key=lambda entry: not entry.selector)) if any(map(any, announcers)) else ()
+    )
 
 
 def _interfaces(local: Object) -> tuple[str, ...]:

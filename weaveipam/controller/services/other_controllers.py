@@ -90,9 +90,8 @@ class Contests:
     def judge(self, service: Service, now: float) -> Verdict:
         """Returns the verdict for a Service that this controller serves. `now` is in seconds."""
         contest = self._contests.get(service.key)
-        if contest is None and (
-            condition := condition_of(service.item, CONTESTED)
-        ):  # set by an earlier leader
+        # An earlier leader may already have marked the Service as contested.
+        if contest is None and (condition := condition_of(service.item, CONTESTED)):
             contest = self._contests[service.key] = _Contest(now, 0.0, condition["message"])
         if service.is_replaced:
             # A status that is cleared once proves nothing, because the API server does that when the

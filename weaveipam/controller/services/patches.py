@@ -67,9 +67,8 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
         labels[LABEL] = "true"
         annotations |= _annotations(service, plan)
     elif plan.wait and service.previous:
-        annotations[ANNOTATION] = service.annotations[
-            ANNOTATION
-        ]  # a restored Service may arrive before its pool
+        # Keep the previous addresses, because a restored Service may arrive before its pool.
+        annotations[ANNOTATION] = service.annotations[ANNOTATION]
     before = {"annotations": service.annotations, "labels": service.metadata.get("labels", {})}
     return difference(before, {"annotations": annotations, "labels": labels})
 
@@ -124,14 +123,14 @@ def status_change(service: Service, plan: ServicePlan, *, is_served: bool) -> Ob
         change["loadBalancer"] = {"ingress": [{"ip": text, "ipMode": "VIP"} for text in texts] or None}
     wanted = {condition.type: condition for condition in _conditions(service, plan)} if is_served else {}
     before = {
-        name: (found["reason"], found["message"])
+        name: (existing["reason"], existing["message"])
         for name in _CONDITIONS
-        if (found := condition_of(service.item, name))
+        if (existing := condition_of(service.item, name))
     }
     if before != {name: (condition.reason, condition.message) for name, condition in wanted.items()}:
         written = with_conditions(service.item, *wanted.values())
         unwanted = before.keys() - wanted.keys()
-        change["conditions"] = [each for each in written if each["type"] not in unwanted] or None
+        change["conditions"] = [entry for entry in written if entry["type"] not in unwanted] or None
     return change
 
 
@@ -157,7 +156,7 @@ def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     managers = service.managers
     managed: dict[str, list[AddressRange]] = {}
     for ip, source in plan.addresses.items():
-        name = source.name if source and source.manager else managers.get(ip)
+        name = source.name if source and source.external_ipam else managers.get(ip)
         if name:
             managed.setdefault(name, []).append(ip)
     if text := _managed_text(managed):

@@ -120,7 +120,7 @@ class ServiceReconciler:
             service = self._latest(key)
             if service and service.has_lost_managed:
                 # `kubectl replace` removes annotations. Restore this one from the status.
-                service = await self._record_managers(service, service.managed)
+                service = await self._record_managed(service, service.managed)
             if service and self._is_served(service):
                 if self._has_foreign_status(service):
                     return await self._handle_foreign_status(service)
@@ -150,8 +150,8 @@ class ServiceReconciler:
         """Returns whether another controller assigned the Service's addresses, and we cannot adopt them."""
         if service.is_marked or service.is_replaced or not service.ingress or patches.was_assigned(service):
             return False
-        found = sources_of(service, self._inventory.state_for(service).catalog)
-        ours = {ip for ip, source in found.items() if source}
+        sources = sources_of(service, self._inventory.state_for(service).catalog)
+        ours = {ip for ip, source in sources.items() if source}
         if requested := parse_ips(service.specified_addresses):
             # ServiceLB writes the nodes' addresses, whatever the Service requests. A pool may contain them.
             ours -= self._table.node_addresses.keys() - requested
@@ -189,13 +189,13 @@ class ServiceReconciler:
         """Returns whether a Service that we no longer serve has our addresses, conditions or finalizer."""
         if service.is_load_balancer:
             is_terminating = service.has_finalizer and "deletionTimestamp" in service.metadata
-            return is_terminating or service.is_replaced or _is_overtaken(service)
+            return is_terminating or service.is_replaced or _has_stale_wait_condition(service)
         return service.is_marked or service.has_finalizer or patches.has_condition(service)
 
     async def _withdraw(self, service: Service) -> Result:
         """Removes our addresses, annotations and conditions from a Service that is no longer served."""
         plan = ServicePlan(addresses={})
-        keeps_ingress = service.is_replaced or _is_overtaken(service)
+        keeps_ingress = service.is_replaced or _has_stale_wait_condition(service)
         await self._apply_plan(service, plan, is_served=False, keeps_ingress=keeps_ingress)
         return _result(plan)
 
@@ -272,7 +272,7 @@ class ServiceReconciler:
                 if not await self._allocate_new(service, plan, new):
                     continue
                 if plan.external_request:
-                    service = await self._request_from_manager(service, plan, new)
+                    service = await self._request_from_ipam(service, plan, new)
             except WaitError as error:
                 service = self._refreshed(service)
                 plan.fail(error, sources_of(service, self._inventory.state.catalog))
@@ -314,7 +314,7 @@ class ServiceReconciler:
                 raise WaitError("DaemonsNotReady", error.detail, topics.RETRY) from None
         return True
 
-    async def _request_from_manager(
+    async def _request_from_ipam(
         self, service: Service, plan: ServicePlan, offers: Sequence[AddressRange]
     ) -> Service:
         """
@@ -323,17 +323,17 @@ class ServiceReconciler:
         Raises the same errors as `ExternalGroup.allocate`.
         """
         assert plan.external_request is not None, "the caller has checked it"
-        source, wanted = plan.external_request
+        source, request = plan.external_request
         external = self._externals[source.name]
 
-        async def mark() -> None:
+        async def record_group() -> None:
             # Runs before the request, so that a later leader knows where to release if the response is lost.
             nonlocal service
-            service = await self._record_managers(
+            service = await self._record_managed(
                 service, {source.name: external.addresses_from_ipam(service), **service.managed}
             )
 
-        ips = await external.allocate(service.key, wanted, mark)
+        ips = await external.allocate(service.key, request, record_group)
         try:
             for ip in ips:
                 shared_addresses.check(service, ip, self._table)
@@ -344,7 +344,7 @@ class ServiceReconciler:
         self.observe(service.key, [*offers, *ips])
         plan.addresses = sort_addresses({**plan.addresses, **dict.fromkeys(ips, source)}, service)
         managed = service.managed
-        return await self._record_managers(
+        return await self._record_managed(
             service, {**managed, external.name: [*{*managed[external.name], *ips}]}
         )
 
@@ -368,30 +368,28 @@ class ServiceReconciler:
         if metadata and (status or self._may_repair(service)):
             service = await self._patch(service, {"metadata": metadata})
         self.observe(service.key, offers=())
-        still_managed = self._release_unused_at_managers(service, plan)
-        service = await self._record_managers(service, still_managed)
+        still_managed = self._release_unused_external(service, plan)
+        service = await self._record_managed(service, still_managed)
         for event in patches.events(before, plan):
             await self._recorder.record(SERVICES, service.item, event)
         return service
 
-    def _release_unused_at_managers(
+    def _release_unused_external(
         self, service: Service, plan: ServicePlan
     ) -> dict[str, Sequence[AddressRange]]:
-        """
-        Schedules the release of unused external addresses, and returns what must stay recorded, by group.
-        """
+        """Schedules the release of unused external addresses. Returns the rest, by group."""
         managed: dict[str, Sequence[AddressRange]] = {}
-        marks = service.managed
+        recorded = service.managed
         for ip, source in plan.addresses.items():
-            if source and source.manager and ip not in marks.get(source.name, ()):
-                marks[source.name] = (*marks.get(source.name, ()), ip)
-        for name, marked in marks.items():
-            used = [ip for ip in marked if plan.has(ip, name)]
+            if source and source.external_ipam and ip not in recorded.get(source.name, ()):
+                recorded[source.name] = (*recorded.get(source.name, ()), ip)
+        for name, recorded_ips in recorded.items():
+            used = [ip for ip in recorded_ips if plan.has(ip, name)]
             is_needed = bool(used) or bool(plan.external_request and plan.external_request[0].name == name)
             external = self._externals.get(name)
             if is_needed:
                 managed[name] = used
-            if is_needed and len(used) == len(marked):
+            if is_needed and len(used) == len(recorded_ips):
                 continue
             if external is None:
                 message = f"group {name} is gone. Release the addresses of this Service in its manager"
@@ -401,13 +399,13 @@ class ServiceReconciler:
                 external.release_later(service.key)
             elif service.key not in external.cleared:
                 # This IPAM cannot list its addresses, so our record must stay until the release succeeds.
-                plan.topics += external.release_later(service.key, set(marked) - set(used))
-                managed[name] = marked
+                plan.topics += external.release_later(service.key, set(recorded_ips) - set(used))
+                managed[name] = recorded_ips
                 if external.outage:
                     plan.notes.append(Event("ReleaseFailed", external.outage))
         return managed
 
-    async def _record_managers(
+    async def _record_managed(
         self, service: Service, managed: Mapping[str, Sequence[AddressRange]]
     ) -> Service:
         """Records on the Service which external IPAMs may hold its addresses. Returns the updated Service."""
@@ -454,7 +452,7 @@ class ServiceReconciler:
         """
         after_s = None
         for ip, source in plan.addresses.items():
-            if source is None or source.manager or self._allocator.is_allocated(ip):
+            if source is None or source.external_ipam or self._allocator.is_allocated(ip):
                 continue
             if self._inventory.state.is_unavailable(ip):
                 after_s = REALLOCATE_S
@@ -481,7 +479,7 @@ def _result(plan: ServicePlan, after_s: float | None = None) -> Result:
     return Result(after_s, ())
 
 
-def _is_overtaken(service: Service) -> bool:
+def _has_stale_wait_condition(service: Service) -> bool:
     """
     Returns whether a Service that we no longer serve still has our "waiting for an address" condition.
 

@@ -26,9 +26,13 @@ from weaveipam.kube.informer import Key, key_of
 from weaveipam.kube.objects import condition_of
 
 _METALLB = ("metallb.io/", "metallb.universe.tf/")
-ADDRESSES = ("weaveipam.io/addresses", "purelb.io/addresses", *(f"{at}loadBalancerIPs" for at in _METALLB))
-GROUP = ("purelb.io/service-group", *(f"{at}address-pool" for at in _METALLB))
-SHARING = tuple(f"{at}allow-shared-ip" for at in ("weaveipam.io/", "purelb.io/", *_METALLB))
+ADDRESSES = (
+    "weaveipam.io/addresses",
+    "purelb.io/addresses",
+    *(f"{prefix}loadBalancerIPs" for prefix in _METALLB),
+)
+GROUP = ("purelb.io/service-group", *(f"{prefix}address-pool" for prefix in _METALLB))
+SHARING = tuple(f"{prefix}allow-shared-ip" for prefix in ("weaveipam.io/", "purelb.io/", *_METALLB))
 """Each of these three tuples lists equivalent annotations. The first one that a Service has is used."""
 FOREIGN_ADDRESSES = ("kube-vip.io/loadbalancerIPs", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips")
 """
@@ -37,8 +41,8 @@ The address annotations of kube-vip and Cilium, which have the lowest priority.
 COMPAT(0.2.0, stored): that release ignored them, so they never move a Service that already has an address.
 """
 _CILIUM = ("lbipam.cilium.io/", "io.cilium/lb-ipam-")
-_CILIUM_SHARING = tuple(f"{at}sharing-key" for at in _CILIUM)
-CROSS_NAMESPACE = tuple(f"{at}sharing-cross-namespace" for at in _CILIUM)
+_CILIUM_SHARING = tuple(f"{prefix}sharing-key" for prefix in _CILIUM)
+CROSS_NAMESPACE = tuple(f"{prefix}sharing-cross-namespace" for prefix in _CILIUM)
 """Cilium's sharing key applies only in the Service's namespace, and in those that these annotations list."""
 POOLS = "weaveipam.io/pools"
 MULTI_POOL = "purelb.io/multi-pool"
@@ -161,7 +165,9 @@ class Service:
     def without_record(self) -> Service:
         """Returns a copy without our `AnnounceAs` condition, as if another controller had served it."""
         status = self.item["status"]
-        conditions = [each for each in status["conditions"] if each["type"] != service_status.RECORD]
+        conditions = [
+            condition for condition in status["conditions"] if condition["type"] != service_status.RECORD
+        ]
         return Service({**self.item, "status": {**status, "conditions": conditions}})
 
     def without_addresses(self) -> Service:
@@ -238,7 +244,7 @@ class Service:
     @property
     def requested(self) -> tuple[AddressRange, ...]:
         """The addresses that other Services must not get automatically: `externalIPs` and requested ones."""
-        specified = self.specified_addresses if self._may_hold else ()
+        specified = self.specified_addresses if self._may_withhold else ()
         return parse_ips([*self.spec.get("externalIPs", ()), *specified])
 
     @property
@@ -259,10 +265,10 @@ class Service:
     @property
     def remembered(self) -> tuple[AddressRange, ...]:
         """The `previous` addresses that are held for the Service, so that it can get them back."""
-        return self.previous if self._may_hold else ()
+        return self.previous if self._may_withhold else ()
 
     @property
-    def _may_hold(self) -> bool:
+    def _may_withhold(self) -> bool:
         """
         Whether the addresses that the Service requests are withheld from other Services.
 
@@ -325,8 +331,8 @@ class Service:
         return self._digest(self.sharing_key)
 
     def _digest(self, sharing_key: str) -> str:
-        chosen = [self._primary_addresses, self.names, sharing_key, self.flag(MULTI_POOL)]
-        return hashlib.sha256(json.dumps(chosen).encode()).hexdigest()[:12]
+        fields = [self._primary_addresses, self.names, sharing_key, self.flag(MULTI_POOL)]
+        return hashlib.sha256(json.dumps(fields).encode()).hexdigest()[:12]
 
     @property
     def served_request(self) -> str:
@@ -353,7 +359,7 @@ class Service:
         This combines the `MANAGED` annotation with the corresponding condition.
         """
         groups = _parse_managed(self.annotations.get(MANAGED, "{}"))
-        for name, ips in self._recorded_managers.items():
+        for name, ips in self._recorded_managed.items():
             groups[name] = tuple(dict.fromkeys((*groups.get(name, ()), *ips)))
         return groups
 
@@ -370,11 +376,11 @@ class Service:
         COMPAT(0.1.0, stored): users can write the `MANAGED` annotation, so it is trusted only for addresses
         that the `AnnounceAs` condition does not record.
         """
-        found = {ip: name for name, ips in self._recorded_managers.items() for ip in ips}
+        groups = {ip: name for name, ips in self._recorded_managed.items() for ip in ips}
         if annotated := _parse_managed(self.annotations.get(MANAGED, "{}")):
             recorded = parse_ips(entry.address for entry in service_status.recorded(self.item))
-            found |= {ip: name for name in annotated for ip in annotated[name] if ip not in recorded}
-        return {ip: name for ip, name in found.items() if ip in self.addresses}
+            groups |= {ip: name for name in annotated for ip in annotated[name] if ip not in recorded}
+        return {ip: name for ip, name in groups.items() if ip in self.addresses}
 
     @property
     def has_source_record(self) -> bool:
@@ -382,7 +388,7 @@ class Service:
         return any(entry.subnet or entry.mode != "auto" for entry in service_status.recorded(self.item))
 
     @property
-    def _recorded_managers(self) -> dict[str, tuple[AddressRange, ...]]:
+    def _recorded_managed(self) -> dict[str, tuple[AddressRange, ...]]:
         return _parse_managed(condition_of(self.item, MANAGED_RECORD).get("message", "{}"))
 
     def _first_annotation(self, keys: Iterable[str]) -> str:
@@ -392,11 +398,11 @@ class Service:
 
 def parse_ips(texts: Iterable[str]) -> tuple[AddressRange, ...]:
     """Parses addresses, and drops duplicates and strings that are not valid addresses."""
-    found: dict[AddressRange, None] = {}
+    ips: dict[AddressRange, None] = {}
     for text in texts:
         with suppress(ValueError):
-            found[AddressRange.of(text)] = None
-    return tuple(found)
+            ips[AddressRange.of(text)] = None
+    return tuple(ips)
 
 
 def _parse_managed(text: str) -> dict[str, tuple[AddressRange, ...]]:

@@ -49,10 +49,10 @@ async def read_settings(client: Client, namespace: str) -> ServiceSettings | Non
         )
     names = data.get(NAMESPACES_KEY, PURELB_NAMESPACES).replace(",", " ").split()
     namespaces = tuple(dict.fromkeys((namespace, *names)))
-    found = await installed_kinds(client, {GROUPS: VERSIONS, AGENTS: VERSIONS})
+    kinds = await installed_kinds(client, {GROUPS: VERSIONS, AGENTS: VERSIONS})
     agents: Sequence[Object] = ()
-    if GROUPS in found and AGENTS in found:
+    if GROUPS in kinds and AGENTS in kinds:
         with suppress(ForbiddenError, NotFoundError):  # Services can be served without LBNodeAgents
-            agents = (await client.listing(found[AGENTS])).items
+            agents = (await client.listing(kinds[AGENTS])).items
     announcers = announcers_of(agent for agent in agents if agent["metadata"].get("namespace") in namespaces)
-    return ServiceSettings(found.get(GROUPS), namespaces, served_classes(data), announcers)
+    return ServiceSettings(kinds.get(GROUPS), namespaces, served_classes(data), announcers)

@@ -51,13 +51,14 @@ def shareable_external_addresses(
     A gRPC server does not know about ports, and would return the sharing key's address again. For such a
     group, that address is therefore included even if the Service's ports conflict.
     """
-    found = {
+    by_family = {
         ip.family: ip
         for ip in sorted(table.shared(service.sharing_key), reverse=True)
-        if ip.family in families and any(group.name in it.managed for it in other_users(service, ip, table))
-        if isinstance(group.manager, GrpcPool) or _can_join(service, ip, table)
+        if ip.family in families
+        and any(group.name in other.managed for other in other_users(service, ip, table))
+        if isinstance(group.external_ipam, GrpcPool) or _can_join(service, ip, table)
     }
-    return sorted(found.values())
+    return sorted(by_family.values())
 
 
 def _can_join(service: Service, ip: AddressRange, table: AddressTable) -> bool:
@@ -167,9 +168,9 @@ def local_conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
         for other in other_users(service, ip, table)
         if _is_local(other) and other.spec.get("selector") != service.spec.get("selector")
     )
-    if found := next(competing, None):
+    if rival := next(competing, None):
         message = (
-            f"Service {found.name} shares the address, and also has externalTrafficPolicy Local. The newer "
+            f"Service {rival.name} shares the address, and also has externalTrafficPolicy Local. The newer "
             "Service is reached only while both have pods on one node. Set its policy to Cluster, or add "
             f"the annotation {ALLOW_LOCAL} to suppress this warning"
         )

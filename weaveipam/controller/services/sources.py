@@ -37,7 +37,7 @@ class Subrange:
         text: str,
         subnet: str,
         length: int | None = None,
-        kept: tuple[Range, ...] = (),
+        reserved: tuple[Range, ...] = (),
     ) -> None:
         """
         Initially all addresses are free.
@@ -49,7 +49,7 @@ class Subrange:
             subnet: The CIDR of the network that the range belongs to, or an empty string if it is unknown.
             length: The prefix length with which nodes add an address to an interface, or None for the
                 default.
-            kept: The reserved addresses, which are never chosen automatically.
+            reserved: The reserved addresses, which are never chosen automatically.
         """
         self.family = family
         self.ranges = ranges
@@ -57,7 +57,7 @@ class Subrange:
         self.subnet = subnet
         self.length = length
         self.free_list = FreeList(
-            [Span(family, ranges, family.bits)], kept=[AddressRange(family, each) for each in kept]
+            [Span(family, ranges, family.bits)], reserved=[AddressRange(family, part) for part in reserved]
         )
         self.used = 0
         """The number of addresses in the range that Services use."""
@@ -96,7 +96,7 @@ class AddressSource:
     mode: Mode
     subranges: tuple[Subrange, ...] = ()
     """The ranges in the order in which they are used. Empty if the group has an external IPAM."""
-    manager: NetBoxTenant | GrpcPool | None = None
+    external_ipam: NetBoxTenant | GrpcPool | None = None
     """The external IPAM that supplies the addresses, if any."""
     length: int | None = None
     """The prefix length with which nodes add an external IPAM's address, or None for the default."""
@@ -148,17 +148,23 @@ def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressS
     for entry in pool.ranges:
         family, text = entry.family, format_range(entry.family, entry.range)
         preallocated = [
-            Range(it.address, it.address + 1) for it in pool.preallocations if it.family is family
+            Range(preallocation.address, preallocation.address + 1)
+            for preallocation in pool.preallocations
+            if preallocation.family is family
         ]
         usable = subtract((entry.range,), entry.excluded)
         if entry.gateway is not None:
             usable = subtract(usable, (Range(entry.gateway, entry.gateway + 1),))
         first = AddressRange(family, entry.range).address
         # If the range is a whole CIDR, its prefix length gives only the pool's size, not the subnet.
-        is_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
-        subnet = str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False)) if is_known else ""
+        is_subnet_known = 1 << (family.bits - entry.prefix_length) > entry.range.size
+        subnet = (
+            str(ipaddress.ip_network(f"{first}/{entry.prefix_length}", strict=False))
+            if is_subnet_known
+            else ""
+        )
         subranges.append(
-            Subrange(family, usable, text=text, subnet=subnet, kept=(*entry.reserved, *preallocated))
+            Subrange(family, usable, text=text, subnet=subnet, reserved=(*entry.reserved, *preallocated))
         )
     return AddressSource(
         kind="pool",
@@ -170,7 +176,10 @@ def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressS
         draining=draining or {},
         selectors=(pool.namespace_selector, pool.pod_selector),
         preallocated={
-            AddressRange(it.family, Range(it.address, it.address + 1)): it.name for it in pool.preallocations
+            AddressRange(
+                preallocation.family, Range(preallocation.address, preallocation.address + 1)
+            ): preallocation.name
+            for preallocation in pool.preallocations
         },
     )
 
@@ -205,10 +214,14 @@ def source_from_group(item: Object) -> AddressSource:
         if not url or not tenant:
             raise ValueError("netbox needs url and tenant. Write both")
         custom_fields = json.dumps(settings.get("customFields") or {}, sort_keys=True)
-        source.manager = NetBoxTenant(url, tenant, metadata["namespace"], settings.get("vrf"), custom_fields)
+        source.external_ipam = NetBoxTenant(
+            url, tenant, metadata["namespace"], settings.get("vrf"), custom_fields
+        )
         source.length = _parse_aggregation(settings.get("aggregation"), Family.V6.bits)
     elif kind == "external":
-        source.manager = GrpcPool(settings.get("socket") or SOCKET, source.name, settings.get("provider", ""))
+        source.external_ipam = GrpcPool(
+            settings.get("socket") or SOCKET, source.name, settings.get("provider", "")
+        )
     else:
         source.subranges = tuple(_parse_subranges(kind, settings, source.mode))
         if not source.subranges:

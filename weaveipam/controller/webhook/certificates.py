@@ -58,11 +58,13 @@ def create(hosts: Iterable[str], now: datetime, valid: timedelta = VALIDITY) -> 
 def is_usable(certificate: str, hosts: Iterable[str], now: datetime) -> bool:
     """Returns whether a certificate is for exactly these hosts, and is not yet due for renewal."""
     try:
-        found = x509.load_pem_x509_certificate(certificate.encode())
-        names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        parsed = x509.load_pem_x509_certificate(certificate.encode())
+        names = parsed.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, x509.ExtensionNotFound):
         return False
-    return set(names) == {_name_of(host) for host in hosts} and now < found.not_valid_after_utc - RENEW_BEFORE
+    return (
+        set(names) == {_name_of(host) for host in hosts} and now < parsed.not_valid_after_utc - RENEW_BEFORE
+    )
 
 
 def join_valid(certificates: Iterable[str], now: datetime) -> str:
@@ -73,16 +75,16 @@ def join_valid(certificates: Iterable[str], now: datetime) -> str:
         certificates: PEM strings, each of which can contain several certificates.
         now: The current time.
     """
-    kept: dict[str, None] = {}
+    bundle: dict[str, None] = {}
     for text in certificates:
         try:
-            found = x509.load_pem_x509_certificates(text.encode())
+            parsed = x509.load_pem_x509_certificates(text.encode())
         except ValueError:  # empty or corrupt
             continue
-        for certificate in found:
+        for certificate in parsed:
             if now < certificate.not_valid_after_utc:
-                kept[certificate.public_bytes(Encoding.PEM).decode()] = None
-    return "".join(kept)
+                bundle[certificate.public_bytes(Encoding.PEM).decode()] = None
+    return "".join(bundle)
 
 
 def _name_of(host: str) -> x509.GeneralName:

@@ -1,7 +1,8 @@
 """
 Measures how the cost of an allocation grows with the number of pools, ranges and allocations.
 
-The benchmark calls the daemon's state machine, `Node`, directly, so sockets and disks are not included.
+The benchmark calls the daemon's state machine, `Node`, directly, so sockets and disks are not included. In
+the results, *live* allocations are those that already exist when the measurement starts.
 """
 
 from __future__ import annotations
@@ -77,8 +78,8 @@ class SingleNode:
     def __init__(self, pools: list[Pool], live: int, owned: Iterable[Owned] = ()) -> None:
         genesis = ClusterGenesis(bytes(16), (ME,), tuple(sorted(pools, key=lambda pool: pool.name)))
         stored: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, stored_allocations(live))
-        # Sorting the encoded records orders them by digest, which shuffles them like real pod keys and
-        # addresses.
+        # Shuffle the records, because real pod keys and addresses are not stored in order. Each encoded
+        # record is keyed by a digest, so sorting them has that effect.
         records = sorted(map(codec.encode_record, stored))
         empty_bytes = resident_bytes()
         with long_lived_objects():

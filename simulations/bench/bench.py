@@ -20,7 +20,11 @@ class Bench:
     progress: Callable[[str], None]
     """Called with a progress message for each step that takes more than a few seconds."""
     share: float = 1.0
-    """The amount of work relative to the published results, greater than 0. Less is faster but noisier."""
+    """
+    The fraction of the full workload to run (`--share`).
+
+    A smaller fraction is faster, but gives noisier results.
+    """
 
     def rounds(self, whole: int) -> int:
         """Scales a count or duration of the full benchmark by `share`, and returns at least 1."""

@@ -1,9 +1,8 @@
 """
 The `bench`, `bench-compare` and `scale` commands of `python -m simulations`.
 
-`bench` runs benchmarks, which the code also calls *parts*, and `scale` measures large simulated clusters.
-Both store their results in a JSON file, and generate a page of the manual from that file. `bench-compare`
-compares two such files from `bench`.
+`bench` runs benchmarks, and `scale` measures large simulated clusters. Both store their results in a JSON
+file, and generate a page of the manual from that file. `bench-compare` compares two such files from `bench`.
 """
 
 from __future__ import annotations
@@ -82,7 +81,8 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     status = _run_jobs(
         (_run_benchmark(name, share) for name in _benchmark_names() if name in chosen), results
     )
-    # The file rounds the values, and the page must be reproducible from the file.
+    # Generate the page from the rounded values in the file, so that regenerating it later gives the same
+    # page.
     out.write_text(benchmarks_page([*_load_results(out.with_suffix(".json"), BenchmarkRun)]))
     sys.exit(status)
 

@@ -1,7 +1,8 @@
 """
 Measures LoadBalancer failover as a client sees it, and compares it with keepalived.
 
-The node that announces a Service's addresses is powered off, frozen, upgraded, partitioned or drained.
+One node *announces* a Service's addresses, which means that it responds to ARP and NDP for them. The
+benchmark powers off, freezes, upgrades, partitions or drains that node, and observes the effect on a client.
 keepalived runs on the same hosts, which are network namespaces, and manages a second pair of addresses. The
 benchmark also measures the traffic and CPU usage of idle nodes.
 """

@@ -1,8 +1,11 @@
 """
 Runs the `scale` measurements on simulated clusters.
 
-Building a large cluster is slow, so each one is built once. Every run then takes place in a forked process,
-which has its own copy of the cluster.
+A `Fleet` is a simulated cluster, and its `Shape` is the set of parameters from which it is built. A *run*
+executes one measurement with one cluster size and one random seed.
+
+Building a large cluster is slow, so each shape is built only once. Every run then takes place in a forked
+process, which has its own copy of the cluster.
 """
 
 from __future__ import annotations

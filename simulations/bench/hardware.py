@@ -22,7 +22,11 @@ def machine() -> str:
 
 
 def pace_s() -> float:
-    """Returns the seconds that a fixed workload takes, which is used to compare the timings of two runs."""
+    """
+    Returns the median seconds that a fixed calibration workload takes.
+
+    The result shows how fast the machine currently is, so that the timings of two runs can be compared.
+    """
     return median(_work_s() for _ in range(PACE_ROUNDS))
 
 

@@ -1,8 +1,12 @@
 """
 Renders benchmark results as Markdown.
 
-`render_table` renders one table of results in full. A `Page` describes a page of the manual, which shows only
-selected rows and can give them better labels. `published` defines the actual pages.
+`render_table` renders one table of results in full. A `Page` describes a page of the manual, and consists of:
+
+- *headlines*, which are summary sentences with measured values filled in;
+- *excerpts*, which are tables that show selected rows under more readable labels.
+
+`published` defines the actual pages.
 """
 
 from __future__ import annotations
@@ -115,7 +119,7 @@ def render_table(table: Table) -> str:
 
 
 def missed_targets(table: Table) -> list[str]:
-    """Returns a line for each value that misses its target. Targets are for developers, and not published."""
+    """Returns a line for each value that misses its target. Only developers see these lines."""
     return [
         f"{table.title}: {row.text}, {_heading(column)}: {reading(value, row.unit)},"
         f" target {reading(bar, row.unit)}"

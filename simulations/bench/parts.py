@@ -1,5 +1,5 @@
 """
-The registry of the benchmarks, or *parts*, that `make bench` runs.
+The registry of the benchmarks that `make bench` runs.
 
 To add a benchmark, write a module with a `measure` function, and list it in `PARTS`. The keys of `PARTS` also
 identify the stored results, so they cannot be renamed.

@@ -3,11 +3,13 @@ Measures how the number and size of pools affect real daemons.
 
 There are three measurements:
 
-- `growth` compares the cost of pool operations in a new cluster and in one that is close to the pool limit.
+- `growth` compares the cost of pool operations in a *new* cluster, which has two pools, and in a *full* one,
+  which is close to the limits on pools and networks.
 - `measure_fill` measures the cost per prefix of `weaveipam fill`.
 - `pauses` measures how long a change to a very large pool delays unrelated allocations.
 
-An *aggregate* is a pool that contains other pools.
+An *aggregate* is a pool that contains other pools, which are *nested* in it. A *network instance* is a Nephio
+resource that needs one network and three pools. In the results, "beside X" means "as a multiple of X".
 """
 
 from __future__ import annotations
@@ -269,7 +271,7 @@ def growth(bench: Bench, members: int) -> Table:
 
 
 def _rows(text: str, new: Sequence[Cost], full: Sequence[Cost]) -> list[Row]:
-    """Returns the rows for one operation: its CPU time, the ratio of that, and the ratio of bytes written."""
+    """Returns three rows for an operation: its CPU time, and the ratios for CPU time and bytes written."""
     cpu_s = (median(cost.cpu_s for cost in costs) for costs in (new, full))
     written = (median(cost.written_bytes for cost in costs) for costs in (new, full))
     return [

@@ -12,6 +12,7 @@ from collections.abc import Collection, Sequence
 from simulations.bench.page import Cell, Excerpt, Page
 from simulations.bench.results import BenchmarkRun, Table
 
+# The titles of the stored tables that several entries below refer to.
 _CHAIN, _ONE, _RUSH, _PAUSE = "The whole chain", "One caller", "Pods at once", "Meanwhile"
 _CRASH, _POOL = "Crash and return", "A new pool"
 

@@ -77,7 +77,7 @@ class BenchmarkRun:
     """The wall-clock duration of the run, in seconds."""
     machine: str
     pace_s: float
-    """The machine's speed at the time of the run, as measured by `hardware.pace_s`."""
+    """The seconds that a fixed workload took just before the run. See `hardware.pace_s`."""
     share: float
     """The fraction of the full workload that was run. See `Bench.share`."""
     tables: Sequence[Table] = field(default_factory=tuple)

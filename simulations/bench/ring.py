@@ -88,7 +88,6 @@ OPERATIONS = {
 }
 WITHOUT_TARGET = "the same in cold memory"
 """The operation that has no target, because it measures the machine's memory more than the search."""
-"""The operation that has no target, because it measures the machine's memory more than the search."""
 
 
 def measure(bench: Bench) -> list[Table]:

@@ -22,6 +22,15 @@ def run_part(name: str, part: Part, share: float, progress: Callable[[str], None
     """
     Runs one benchmark, and returns its results.
 
+    A short calibration workload is timed first, so that results from a faster or slower machine can be
+    compared later.
+
+    Args:
+        name: The name under which the results are stored.
+        part: The benchmark to run.
+        share: The fraction of the full workload to run, such as 0.1 for a quick, rough result.
+        progress: Called with each progress message.
+
     Raises:
         FailedError: a required binary is missing, or a plugin, command or daemon failed.
     """

@@ -1,4 +1,10 @@
-"""Summarizes the runs of `scale` as tables with one column per cluster size, and defines their targets."""
+"""
+Summarizes the runs of `scale` as tables with one column per cluster size, and defines their targets.
+
+A *run* is one execution of a measurement with a given cluster size and seed. It produces *readings*, which
+are named values such as `half_s`. Each row of a table combines one reading from all runs of the same size,
+and can have a *bar*, which is the target for that value.
+"""
 
 from __future__ import annotations
 

@@ -4,9 +4,10 @@ Measures how long ordinary allocations stall while the daemons perform an expens
 Each daemon has a client that keeps allocating and releasing an address. Meanwhile the benchmark runs an
 operation, such as adding a member or listing all allocations, and records the clients' longest wait.
 
-A *name* is the cluster-wide name of a sticky allocation. Each name corresponds to a special address
-(`name_address`), whose owner serves the name. The *electors* are the members that vote on cluster-wide
-decisions.
+A *name* here is a sticky name, which keeps its addresses across the whole cluster after a release. Each name
+is hashed to an internal address (`name_address`), and the daemon that owns that address handles requests for
+the name. The *electors* are the members that vote on cluster-wide decisions. They also store a copy of all
+names, so replacing an elector is expensive if there are many.
 """
 
 from __future__ import annotations
@@ -186,7 +187,7 @@ def _restart_with_allocations(
         generate: Generates one member's allocations. It receives the member's identity, the ranges that the
             member owns, and a sticky allocation to use as a template.
     """
-    # The daemon that serves the first name becomes the owner of the addresses of all names.
+    # Allocating the first name makes `daemons[0]` the owner of the internal addresses of all names.
     _allocate_name(daemons[0], "first")
     for daemon in daemons:
         daemon.terminate()

@@ -1,8 +1,12 @@
 """
-Measures bulk synchronization: after a partition, for a new node in a large ring, and in a mass join.
+Measures how fast nodes synchronize when they have a lot of ownership information to exchange.
 
-Each public function performs one run of a measurement in `measures`. Two nodes agree on all ownership if
-their rings have the same hash, which is called the *fingerprint*.
+There are three situations: a network partition heals (`split`), one node joins a cluster with many ranges
+(`newcomer`), and many nodes join at the same time (`mass_join`). Each function performs one run, and
+`measures` registers them.
+
+Two nodes agree on the owners of all addresses if their rings have the same hash, which is called the
+*fingerprint*. The readings that are named `runs` count the entries in the ring.
 """
 
 from __future__ import annotations

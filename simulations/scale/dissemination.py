@@ -1,8 +1,9 @@
 """
 Measures how fast an ownership change reaches all nodes, and how much traffic it causes.
 
-A *statement* is an entry of the ring that assigns a range to an owner. Nodes push new statements by gossip,
-and anti-entropy repairs a node that has missed one.
+A *statement* is one such change: an entry of the ring that assigns a range to an owner. Nodes *push* a new
+statement to a few random members, which pass it on. If a node misses all pushes, it later notices that its
+ring differs from another member's, and fetches the statement. This repair is called *anti-entropy*.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """
 Builds a large simulated cluster that behaves as if it had formed long ago.
 
-A `Fleet` takes shortcuts to reach thousands of nodes. Each node starts with all members already in its table,
-without announcing them, and all disks share one copy of the rings. Unlike in a normal simulation, there are
-no invariant checkers and no trace.
+Forming a cluster of thousands of nodes in the normal simulator would take too long, so a `Fleet` takes
+shortcuts. Each node starts with all members already in its membership table, and all disks share one copy of
+the ring. There are also no invariant checkers and no trace.
 
-A *run* is an entry of the ring: a range of consecutive addresses with one owner.
+A *run* is an entry of the ring: a range of consecutive addresses with one owner. Each node owns one run. To
+make the ring larger, further runs are assigned to fictitious former members, and these are called *foreign*
+runs.
 """
 
 from __future__ import annotations
@@ -87,7 +89,7 @@ class _NullTrace(Trace):
 
 class _ThinDisk(Disk):
     """
-    A disk whose commits take the usual time but store nothing.
+    A disk whose commits take the usual time but store nothing, which saves memory.
 
     Every start therefore finds the same records. This is sufficient for measurements in which a restarted
     node does not need its earlier ownership changes.
@@ -288,7 +290,9 @@ class Fleet:
         return True
 
     def reseed(self, seed: str) -> None:
-        """Reseeds the network's random number generator, so that the run diverges from here on."""
+        """
+        Reseeds the network's random number generator, so that copies of this cluster behave differently.
+        """
         self._rng.seed(seed)
 
     def runs(self, host: Host) -> tuple[Run, ...]:

@@ -1,4 +1,9 @@
-"""The registry of scale measurements, with the cluster, number of runs and duration of each."""
+"""
+The registry of scale measurements.
+
+Each measurement is repeated for several cluster sizes. For each size, it is executed once per random seed,
+and each execution is called a *run*. Large clusters are slow to simulate, so they get fewer and shorter runs.
+"""
 
 from __future__ import annotations
 

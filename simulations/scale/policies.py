@@ -1,4 +1,10 @@
-"""The gossip variants, or *policies*, that the nodes of a measured cluster can use."""
+"""
+The gossip variants, or *policies*, that the nodes of a measured cluster can use.
+
+- `ours` is weaveipam's unmodified gossip.
+- `memberlist` mimics HashiCorp's memberlist, for comparison.
+- `selective` can withhold ownership changes from one member, to measure how fast that member catches up.
+"""
 
 from __future__ import annotations
 

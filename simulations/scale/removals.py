@@ -1,4 +1,10 @@
-"""Measures `weaveipam peer remove`, for one dead node and for 90 % of the nodes in a single command."""
+"""
+Measures `weaveipam peer remove`, for one dead node and for 90 % of the nodes in a single command.
+
+A removal is a consensus decision. The node that receives the command is its *proposer*, and each attempt to
+reach consensus is a *ballot*. The removed nodes' addresses become usable once all surviving nodes know the
+decision and agree on the new owners.
+"""
 
 from __future__ import annotations
 

@@ -33,8 +33,9 @@ def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
 
 
 def require_current_pools(timeout_s: float) -> None:
-    """Has a quorum confirm that the daemon's pools are up to date. Raises the same errors as `ask`."""
-    # The default network always exists, so this request changes nothing.
+    """Makes sure that the daemon knows the cluster's latest pools. Raises the same errors as `ask`."""
+    # Any request that needs consensus brings the daemon up to date. The default network always exists, so
+    # creating it changes nothing.
     ask_with_consensus("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})
 
 
@@ -63,6 +64,8 @@ def short_names(names: Sequence[str]) -> str:
 
 
 def short_time(seconds: float) -> str:
-    """Formats a duration such as `90s`, `15m` or `12d`, rounded down to the largest unit that fits twice."""
+    """
+    Formats a duration such as `90s`, `15m` or `12d`, in the largest unit that gives a number of at least 2.
+    """
     unit = next((unit for unit in "dhm" if seconds >= 2 * SECONDS[unit]), "s")
     return f"{int(seconds // SECONDS[unit])}{unit}"

@@ -1,4 +1,9 @@
-"""The `weaveipam conflicts` command, which lists duplicate IPs and addresses in use on a non-owner."""
+"""
+The `weaveipam conflicts` command, which lists duplicate IPs and misplaced addresses.
+
+Each address is owned by one daemon, and is normally in use only on that daemon's host. If it is in use on
+another host, it is called *foreign* on that host, and *lent* on its owner.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +78,9 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
 
 
 def _display_range(conflict: Mapping[str, Any]) -> str:
-    """Returns the range to display. Internal addresses that represent a name are shown as "a name"."""
+    """
+    Returns the range of a conflict for display, or "a name" if the range is one of the internal addresses.
+    """
     # Sticky names and cluster-wide keys are hashed to hidden addresses (see `weaveipam.client.names`).
     return "a name" if are_name_addresses([conflict["range"]]) else str(conflict["range"])
 

@@ -1,4 +1,9 @@
-"""Prints the output of `weaveipam status`: a verdict, one line per component, and this node's pool usage."""
+"""
+Prints the output of `weaveipam status`.
+
+The output starts with a *verdict* such as OK or DEGRADED. One line for each aspect of the daemon follows, and
+then a table of this node's pool usage.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,9 @@ from weaveipam.cli.pool_usage import local_table, with_counts, without_name_pool
 from weaveipam.cli.quorum import read_quorum
 
 WAIT_S = 2
-"""How many seconds the daemon waits for other members, so that a hung member causes little delay."""
+"""
+How many seconds the daemon waits for other members. It is short, so that a hung member causes little delay.
+"""
 
 
 def show_status(document: Mapping[str, Any]) -> None:

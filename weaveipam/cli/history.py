@@ -83,8 +83,10 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     if not rows:
         note(document["why_empty"])
     for gap in document["gaps"]:
-        # `ask_cluster` has already listed the unresponsive members. The "known since" line covers unrecorded
-        # time, unless the user has specified a start or nothing was found.
+        # A gap is a reason why entries may be missing. Gaps due to departed members are always reported, and
+        # those due to unresponsive members never, because `ask_cluster` has listed them. Other gaps are
+        # periods without a history. The "known since" line covers those, unless the user has specified a
+        # start time or nothing was found.
         if gap["reason"] == "departed" or (gap["reason"] != "unanswered" and (first or not rows)):
             note(gap["detail"])
     if not rows and not document["address"] and _POD_NAME.fullmatch(subject):
@@ -103,9 +105,10 @@ def _row(row: dict[str, Any]) -> dict[str, Any]:
 
 def _known_since(members: Sequence[Mapping[str, Any]]) -> str:
     """
-    Describes how far back the history of all members reaches.
+    Returns the time from which the history is complete on all members, for display.
 
-    If one member's history is at least a minute longer, the text also names the member with the longest.
+    If some member's history reaches back at least a minute further, the text also shows that member and the
+    start of its history.
     """
     if not members:
         return ""

@@ -1,8 +1,9 @@
 """
 The `weaveipam idle-names` command, which lists and releases unused sticky names.
 
-A sticky name keeps its addresses after a release, so that the next request with that name gets them again. In
-between, the name is idle, and its addresses are held under a key that starts with `name/`.
+A *sticky name*, such as that of a StatefulSet pod, keeps its addresses when its key is released, so that the
+next request with that name gets them again. While no key uses the name, it is *idle*, and its addresses are
+allocated to a placeholder key that starts with `name/`.
 """
 
 from __future__ import annotations
@@ -96,8 +97,8 @@ def _release_names(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> I
     """
     Releases the names that are still idle, and yields each one that was released.
 
-    `silent` has the unresponsive members by name. Their entries are skipped, and any other member that does
-    not respond is added.
+    `silent` maps the name of each unresponsive member to its details. Names on those members are skipped. If
+    another member fails to respond, this function adds it to `silent`.
     """
     for count, entry in enumerate(names, 1):
         if entry["node"] not in silent:

@@ -1,8 +1,9 @@
 """
 Reports or releases the durable allocations of daemons that `weaveipam peer remove` has removed.
 
-A removal keeps these allocations and moves them to other members. Each one is labelled with the name of the
-removed daemon (`KEPT_FROM_LABEL`) until a client requests it again.
+A durable allocation belongs to a machine that may outlive the daemon, such as a VM. Removing a daemon
+therefore *keeps* its durable allocations, by moving them to other members. Each one is labelled with the name
+of the removed daemon (`KEPT_FROM_LABEL`) until a client requests it again.
 """
 
 from __future__ import annotations

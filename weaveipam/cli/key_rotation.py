@@ -51,8 +51,8 @@ async def _rotate(timeout_s: float) -> None:
         secret = KeySecret(client)
         # Without keys in the Secret, gossip is not encrypted yet.
         before = (await secret.read()).ring or UNSEALED
-        # An earlier rotation may have been interrupted. Once all members match the Secret, none of them sends
-        # with a key that the first step drops.
+        # An earlier rotation may have been interrupted, so first wait until all members have the keys in the
+        # Secret. Otherwise a member could still be sending with a key that the first step drops.
         await wait_for_members(before, timeout_s)
         old, new = before.used, new_key()
         steps = {

@@ -1,5 +1,8 @@
 """
-The `leave` and `join` commands, which decommission a daemon and make it rejoin its cluster.
+The `leave` and `join` commands, which take a daemon out of its cluster and add it again.
+
+A leaving daemon first transfers its addresses to other members, which the output calls its *heirs*.
+Allocations that cannot be moved, such as those of running pods, are *obstacles* that block the leave.
 
 Each command starts the operation and then polls its progress. The daemon does the work, so it continues if
 the command is interrupted.
@@ -22,7 +25,11 @@ from weaveipam.core.protocol.wording import same_reason
 
 PATH = "/v1/leave"
 POLL_S = 0.25
-"""Seconds between progress polls. A daemon keeps responding for about two seconds after it has left."""
+"""
+Seconds between progress polls.
+
+This must be well below the two seconds for which a daemon still responds after it has left.
+"""
 TRANSFER_COLUMNS = "heir network range size leases"
 
 

@@ -1,12 +1,16 @@
 """
 The `weaveipam peer remove` command, which removes daemons that are permanently gone.
 
-The command repeats its request until the removal is complete. Each response shows the progress, in which an
-identity is `fenced` while its removal is in progress, `closed` once the removal is decided but its addresses
-are not yet freed, and finally `removed`. `awaited` lists the members that have not responded yet.
+A removal applies to an *identity*, which is written `NAME#INCARNATION`. One name can have several identities,
+because a daemon takes a new incarnation number when it loses its disk.
 
-An identity is written `NAME#INCARNATION`. One name can have several identities, because a daemon takes a new
-one when it loses its disk.
+The command repeats its request until the removal is complete. Each response reports the progress in these
+lists:
+
+- `fenced`: the identities whose removal is in progress.
+- `closed`: the fenced identities whose removal has been decided, but whose addresses are not yet freed.
+- `removed`: the identities whose removal is complete.
+- `awaited`: the members from which the removal still needs a response.
 """
 
 from __future__ import annotations
@@ -133,7 +137,7 @@ def remove(
 
 
 def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_survivors: bool) -> None:
-    """Releases the durable allocations of the removed daemons, or reports what has happened to them."""
+    """Releases the durable allocations of the removed daemons, or reports where they have moved."""
     names = sorted({member["name"] for member in removed})
     if release:
         release_kept(names)
@@ -172,10 +176,10 @@ def _confirm(names: Sequence[str]) -> None:
 
 def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
     """
-    Replaces each name with its identities that are being removed, as soon as those are known.
+    Replaces each name with the identities of that name that are being removed, if any are known yet.
 
-    A daemon may already be running with a new identity while the members are still waiting for an earlier
-    one.
+    Later requests then refer only to those identities. This matters because the daemon may already be running
+    again with a new identity while the removal of its earlier one is still in progress.
     """
     identities: dict[str, list[str]] = {}
     for member in fenced:

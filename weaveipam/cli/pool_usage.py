@@ -1,4 +1,9 @@
-"""Builds the tables of pool usage. They have one row per IP family, because a sum hides a full IPv4 range."""
+"""
+Builds the tables of pool usage for `status`, `pools` and `pool show`.
+
+The tables have one row for each pool and IP family. Adding up both families would be misleading, because the
+huge IPv6 range of a dual-stack pool would hide that its IPv4 range is full.
+"""
 
 from __future__ import annotations
 

@@ -20,9 +20,13 @@ Seconds for which a Service address must stay unannounced before this is reporte
 A failover or a restart takes less time.
 """
 ALL_POOLS = "0"
-"""The position in the feed of pool changes that precedes them all. Pass it as `after` to get every pool."""
+"""The initial position in the feed of pool changes. Pass it as `after` to get every pool."""
 
 
 def is_outage(entry: Document) -> bool:
-    """Returns whether an `Announcement` is unannounced for a reason other than having no ready endpoints."""
+    """
+    Returns whether a Service address is unannounced because of a fault.
+
+    `entry` is a `responses.Announcement`. A Service without ready endpoints does not count as a fault.
+    """
     return entry["reason"] not in ("", "NoEndpoints")

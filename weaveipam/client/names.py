@@ -1,9 +1,12 @@
 """
 Looks up the allocations of sticky names and cluster-wide keys.
 
-Internally, each name is hashed to a hidden IPv6 address, its *name address*, and the daemon that owns that
-address holds the name's allocation. A query by name address therefore needs responses only from those owners,
-not from every member. This module hides the name addresses from its callers.
+A *sticky name* keeps its addresses after a release, and a *cluster-wide key* refers to the same allocation on
+every daemon. Both must be unique in the cluster, and this module calls both *names*.
+
+To give each name exactly one responsible daemon, the name is hashed to an internal IPv6 address, its *name
+address*. The daemon that owns that address has the name's allocation. A query by name address therefore needs
+a response only from that owner, not from every member.
 """
 
 from __future__ import annotations

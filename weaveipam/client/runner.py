@@ -69,8 +69,9 @@ class Retries:
 
     def __init__(self, retry_s: float, wait_s: float | None) -> None:
         self._retry_s = retry_s
-        # The daemon has already waited by the time it reports that it is not ready, so this deadline counts
-        # from the first attempt. The deadline for an unreachable daemon counts from the first failure.
+        # A daemon uses up the request's `wait` before it reports that it is not ready, so the deadline for
+        # that error counts from the first attempt. The deadline for an unreachable daemon counts from the
+        # first failure.
         self._busy_until = time.monotonic() + (retry_s if wait_s is None else min(retry_s, wait_s))
         self._unreachable_until: float | None = None
         self._pause_s = PAUSE_FIRST_S / 2

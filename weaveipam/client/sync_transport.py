@@ -22,7 +22,9 @@ from weaveipam.core.protocol.refusals import Reason
 
 TIMEOUT_S = 20.0
 """
-The default response timeout in seconds. An allocation can wait 8 s for addresses, and hosts can be busy.
+The default response timeout in seconds.
+
+It allows for an allocation that waits 8 s for addresses from other daemons, plus delays on a busy host.
 """
 CHUNK_BYTES = 1 << 16
 """How many bytes of a streamed response are read at a time."""

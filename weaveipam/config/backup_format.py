@@ -2,4 +2,4 @@
 
 FORMAT = "weaveipam-backup"
 VERSION = 1
-"""Increase it only for a change that readers of the current version must not ignore."""
+"""The version of the file format. Increase it only for a change that older readers must not ignore."""

@@ -3,11 +3,14 @@ Determines the gateway of each range in a pool, and converts the gateways back t
 
 A *link* is the subnet that a range lies in, and several ranges can share one. There are two kinds of gateway:
 
-- An *explicit* gateway is specified in the configuration, and is excluded from allocation.
-- The *default* gateway is the first usable address of a link. A link has one if any of its ranges is a CIDR
-  with `set_aside` enabled. The address is reserved rather than excluded, so that the gateway can claim it.
+- An *explicit* gateway is specified in the configuration, and is never allocated.
+- The *default* gateway is the first usable address of a link, such as 10.0.0.1 for 10.0.0.0/24. The address
+  is only reserved, so that the router can still claim it. A link gets a default gateway if any of its ranges
+  is a CIDR whose network and broadcast addresses are excluded (the `set_aside` setting).
 
-When an existing pool is changed, settings that specify no gateway never add one to a pool that had none.
+Changing an existing pool needs extra care, because its workloads already use or lack a gateway. A change that
+does not mention the gateway must therefore neither add one nor silently drop one. `_ExistingGateways`
+implements these rules.
 """
 
 from __future__ import annotations
@@ -89,7 +92,12 @@ def set_gateways(
 
 
 def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence[Draft]) -> None:
-    """Assigns each pool-level gateway to the ranges on its link, and to ranges with no configured link."""
+    """
+    Assigns the gateways of the pool-level `gateway` setting to the ranges.
+
+    A range gets the gateway that lies in its link. A range with no configured link accepts any gateway of its
+    IP family.
+    """
     ordered, used = sorted(gateways), set[Address]()
     for draft in drafts:
         link = Range(0, draft.family.size) if _has_no_link(draft) else draft.link
@@ -126,7 +134,11 @@ def _has_default(link_ranges: Iterable[Draft], *, subnets: bool) -> bool:
 
 
 def _is_subnet(family: Family, cidr: Range, length: int) -> bool:
-    """Returns whether a CIDR's link has room for a gateway, and is not for sticky names (`NAMES`)."""
+    """
+    Returns whether a CIDR is a subnet that can have a gateway.
+
+    It must be large enough, and must not be one of the internal ranges that represent sticky names.
+    """
     return cidr.size > 1 and has_edges(family, length) and not (family is Family.V6 and NAMES.covers(cidr))
 
 
@@ -160,11 +172,11 @@ class _ExistingGateways:
 
     def stays_default(self, link_ranges: Sequence[Draft], gateway: int) -> bool:
         """
-        Returns whether an explicitly specified gateway should remain the link's default gateway.
+        Returns whether a gateway that the new settings specify should nevertheless remain a default gateway.
 
-        If the link would not get this gateway by default, before or after the change, then a table that
-        describes the pool has to specify it. Specifying it must therefore not turn it into an explicit
-        gateway.
+        A pool can have a default gateway that its ranges do not imply, before or after the change. Its
+        exported settings then have to state that gateway. Applying those settings again must not convert it
+        to an explicit gateway, because the address would change from reserved to excluded.
         """
         if not self.is_default(link_ranges[0].family, gateway):
             return False
@@ -173,7 +185,11 @@ class _ExistingGateways:
         return not (was_implicit and _has_default(link_ranges, subnets=self._subnets))
 
     def keeps(self, link_ranges: Sequence[Draft], first: int) -> bool:
-        """Returns whether a link keeps `first` as its default gateway, even if a new pool would get none."""
+        """
+        Returns whether a link already has `first`, its first usable address, as its default gateway.
+
+        The link then keeps that gateway, even if a new pool with the same ranges would get none.
+        """
         return self.is_default(link_ranges[0].family, first) and any(
             part.is_cidr and self.has(part, first) for part in link_ranges
         )
@@ -186,8 +202,8 @@ class _ExistingGateways:
         """
         Returns whether a range with no gateway setting may get a gateway that it did not have before.
 
-        In an existing pool, only a completely new range may, and only if the gateway is explicit or the pool
-        already has a default gateway.
+        This is always allowed in a new pool. In an existing pool, the range must be completely new, and
+        either the gateway must be explicit or the pool must already have a default gateway.
         """
         if self._is_new:
             return True
@@ -222,8 +238,8 @@ def gateway_entries(
     """
     Returns the `gateway` settings that reproduce these ranges: one table for the pool, and one per range.
 
-    A table is empty if the default applies. An empty list means no gateway, because programs may expect a
-    list there, and because every file format and every release can express it, unlike null and `none`.
+    A table is empty if no setting is needed. "No gateway" is written as an empty list rather than as null or
+    `none`, because every file format and every release supports that, and programs may expect a list.
     """
     links: dict[_Link, list[PoolRange]] = {}
     for part in ranges:

@@ -1,4 +1,10 @@
-"""Orders the pool changes of a reload, so that a pool gives up addresses before another pool gets them."""
+"""
+Orders the pool changes of a configuration reload.
+
+Pools must not overlap, and a reload changes them one at a time. If the new configuration moves a range from
+pool A to pool B, then A must shrink before B can grow. This module finds such an order with a topological
+sort.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +26,7 @@ class PoolStep:
     """The desired state of the pool."""
     taken_by: str = ""
     """
-    The name of a pool that blocks this step by keeping some of the wanted addresses. Empty if none does.
+    The name of another pool that keeps addresses that this pool needs. Empty if the step is not blocked.
     """
 
 
@@ -55,7 +61,7 @@ def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolS
 
 
 def _find_holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, set[str]]:
-    """Maps each wanted pool's name to the other pools that currently have addresses that it needs."""
+    """Maps the name of each changing pool to the other pools that must first give up addresses to it."""
     ranges = [
         (RingId(pool.network, part.family), part.range, pool, is_wanted)
         for is_wanted, pools in ((False, current), (True, wanted))

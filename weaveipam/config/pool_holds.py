@@ -1,8 +1,9 @@
 """
 Reads and changes the hold of a pool.
 
-A *hold* is a set of addresses that the pool does not allocate until a restore from a backup has claimed them.
-`weaveipam.core.protocol.holds` explains how it is stored.
+While a backup is being restored, its addresses must not be allocated to other clients. The restore therefore
+puts a *hold* on them, which is a temporary reservation in their pool. These addresses are *held* until the
+restore has claimed them. `weaveipam.core.protocol.holds` explains how a hold is stored.
 """
 
 from __future__ import annotations
@@ -38,7 +39,11 @@ def with_hold(pool: Pool, hold: Iterable[tuple[Family, Range]]) -> Pool:
 
 
 def with_held_blocks(pool: Pool, blocks: Iterable[HeldBlock]) -> Pool:
-    """Returns the pool with `held_blocks` replaced, keeping only whole blocks that contain held addresses."""
+    """
+    Returns the pool with new `held_blocks`, which record the block that each node had in a backup.
+
+    An entry is dropped unless it is exactly one of the pool's `per_node` blocks, and contains a held address.
+    """
 
     def is_valid(block: HeldBlock) -> bool:
         size = block_size(pool, block.family)
@@ -53,10 +58,10 @@ def with_held_blocks(pool: Pool, blocks: Iterable[HeldBlock]) -> Pool:
 
 def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:
     """
-    Returns why a pool change must be rejected for dropping held addresses, or an empty string.
+    Returns an error message if a pool change would drop held addresses, and otherwise an empty string.
 
-    Reserving or excluding a held address also drops it from the hold, because a later change could undo the
-    setting and so free the address. `wanted` is None if the pool is being deleted.
+    Reserving or excluding a held address also counts as dropping it, because a later change could remove that
+    setting and so free the address. `wanted` is the pool after the change, or None if it is being deleted.
     """
     after = hold_of(wanted) if wanted is not None and wanted.network == current.network else []
     kept = {family: union(part for other, part in after if other is family) for family in Family}

@@ -43,7 +43,8 @@ def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
         ValueError: the settings are invalid, or they replace the ranges without repeating settings that the
             old ranges had.
     """
-    # Changing `services` changes the defaults, so the table must then state the old defaults explicitly.
+    # The defaults of a range depend on `services`. If the patch changes that setting, convert the pool with
+    # the new defaults, so that the table explicitly states every value that would otherwise change.
     subnets = current.kind not in NON_SUBNET_KINDS and not settings.get("services", current.services)
     table = pool_table(current, subnets=subnets)
     ranges = range_tables(table["ranges"])

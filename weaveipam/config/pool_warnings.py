@@ -11,9 +11,9 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]]) -> str:
     """
-    Returns a warning if a pool that serves pods by default contains a node's own address.
+    Returns a warning if pods could get a node's own IP address from a pool, and otherwise an empty string.
 
-    The result is an empty string if there is nothing to warn about.
+    Only pools that serve pods by default are checked.
 
     Args:
         table: The pool's `definition`, as returned by the HTTP API.

@@ -1,9 +1,13 @@
 """
 The mutable form of a pool range that is used during parsing, and helpers for subnet arithmetic.
 
-A range's *link* is the subnet that it lies in. The link's *edges* are the addresses that hosts do not use:
-the network and broadcast addresses in IPv4, and the subnet-router anycast address in IPv6. The `set_aside`
-setting excludes the edges from allocation.
+- A *draft* is a range whose settings are still being collected.
+- A range's *link* is the subnet that it lies in. For example, 10.0.0.10-10.0.0.50 with a prefix length of 24
+  has the link 10.0.0.0/24.
+- A link's *edges* are the addresses that hosts do not use: the network and broadcast addresses in IPv4, and
+  the subnet-router anycast address in IPv6. The `set_aside` setting excludes them from allocation.
+- A finished `PoolRange` combines all unavailable addresses, whatever their cause. Its `written` field
+  preserves the settings as the operator wrote them, so that they can be printed again.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """
 Plans a reload, by comparing a running daemon's configuration with a newly loaded one.
 
+The plan lists the options that take effect immediately, the options that need a restart, and the changes to
+the cluster's pools. A pool's *table* is its `[[pool]]` section in the configuration file. Its *former tables*
+are those from earlier versions of the file, which show which settings the operator has since removed.
+
 This module performs no I/O. `weaveipam.daemon.reload` executes the plan.
 """
 
@@ -180,10 +184,10 @@ def edited_pools(running: Config, new: Config) -> set[str]:
 
 def with_former_tables(config: Config, before: Config, names: Collection[str]) -> Config:
     """
-    Returns `config` with the tables that the pools `names` had in `before` appended to its raw pools.
+    Returns `config` extended with the tables that the pools `names` had in the configuration `before`.
 
-    These pools have not been changed yet, so the next reload needs their earlier tables to detect which
-    settings were removed from the file.
+    Use this for pools whose change has not been applied yet. The next reload needs their former tables to
+    detect which settings were removed from the file.
     """
     tables, former = _pool_tables(config), _pool_tables(before)
     if not tables or not any(name in former for name in names):

@@ -1,12 +1,17 @@
 """
 Claims the allocations of a backup, each on the member that originally had it.
 
-Ordinary keys are local to one daemon, so they must return to their node whenever it is still a member.
-Records with a *cluster-wide name* (a sticky name or a cluster-wide key) can be claimed anywhere. A pool with
-`per_node` adds a constraint: each node can allocate only from its own block of the pool.
+A *record* is one allocation in the backup, and to *claim* it is to request exactly its addresses. The daemon
+that receives the claim depends on the record:
 
-Before the claims, the restore puts a *hold* on the backup's addresses, which stops other clients from getting
-them (see `holds`).
+- An ordinary key exists only on one daemon, so it must return to its node if that node is still a member.
+- A record with a *cluster-wide name* (`unique_name`) can be claimed on any daemon. Such a name is either a
+  sticky name, which keeps its addresses after a release, or a key that is valid on all daemons.
+- A pool with `per_node` assigns one block of addresses to each node, and an address can be claimed only on
+  the node that has its block.
+
+By the time of the claims, the restore has put a *hold* on the backup's addresses. This is a temporary
+reservation that stops other clients from getting them (see `holds`).
 """
 
 from __future__ import annotations
@@ -31,15 +36,15 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 class BackupClaimer(RecordClaimer):
     """
-    Claims the addresses that are held for a restore, on any member.
+    Claims the records of a backup on the appropriate members.
 
-    A dry run applies the daemon's own checks to each claim.
+    A dry run sends no claims, and instead validates each one in the same way as the daemon would.
 
     Args:
         members: The members of the cluster.
         pools: The cluster's pools, with their holds.
-        node_blocks: The blocks of the `per_node` pools. If a dry run knows no blocks for a pool, it assumes
-            that the claims fit.
+        node_blocks: The node that has each block of the `per_node` pools. If it has no entries for a pool, a
+            dry run assumes that each address is in the right node's block.
         chosen: The nodes specified with `--node`. Their keys are moved back from other members.
         dry_run: Whether to only predict the results, without claiming anything.
     """
@@ -60,9 +65,13 @@ class BackupClaimer(RecordClaimer):
         """
         Returns the name of the daemon that claims a record, which is normally the record's own node.
 
-        If that node is no longer a member, an address in a `per_node` pool goes to the node that owns it, and
-        any other record goes to the local daemon. The local daemon also takes a cluster-wide name whose node
-        cannot accept claims, and a key of a `--node` that lies in the local daemon's block.
+        There are three exceptions:
+
+        - If the record's node is no longer a member, an address in a `per_node` pool goes to the node that
+          owns it, and any other record goes to the local daemon.
+        - A cluster-wide name goes to the local daemon if its node cannot accept claims.
+        - A key goes to the local daemon if its address is in that daemon's block, and the user has specified
+          the record's node with `--node`.
         """
         members = self._members
         if record.unique_name:
@@ -79,7 +88,12 @@ class BackupClaimer(RecordClaimer):
         return self.node
 
     def _compare_node(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:
-        """Checks that an existing allocation is on the right node. Returns None if it will be moved there."""
+        """
+        Returns the result for a record that already exists, depending on which node has it.
+
+        Returns None if the allocation is on the wrong node and will be moved, in which case the record must
+        be claimed again.
+        """
         if record.unique_name or record.node not in self._members.names or held.node == self.node_for(record):
             return Result.present()
         if record.node not in self._chosen:
@@ -124,8 +138,8 @@ class BackupClaimer(RecordClaimer):
                     Reason.INVALID, f"pool {pool.name} has per_node, so it cannot keep names"
                 )
             holder = self._block_holder(record.network, each)
-            # If the record's node is gone and no node has this block, `node_for` has chosen the address's
-            # owner, which inherited it.
+            # If the record's node is gone and no node has this block, `node_for` has chosen the member that
+            # took over the address, so the claim can succeed there.
             is_heir = not (holder or pool.pod_cidr or record.node in self._members.names)
             if holder == target or is_heir or (self._dry_run and pool.name not in self._pools_with_blocks):
                 continue
@@ -175,10 +189,10 @@ class BackupClaimer(RecordClaimer):
 
     def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:
         """
-        Returns the reserved addresses, which include the held ones, that `node` does not own yet.
+        Returns the reserved addresses of a pool range that `node` does not own yet.
 
-        A block of reserved addresses can be transferred only from a single owner, so the ranges are split
-        wherever the owner changes. Nothing is prefetched from a `per_node` pool.
+        The reserved addresses include the hold. A block of them can be transferred only from a single owner,
+        so the ranges are split wherever the owner changes. The result is empty for a `per_node` pool.
         """
         if pool.per_node:
             return []
@@ -193,7 +207,12 @@ class BackupClaimer(RecordClaimer):
     def _split_block_prefetches(
         self, records: Sequence[AllocationRecord]
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yields a prefetch for each part of an allocated block that has several owners."""
+        """
+        Yields the prefetches for records whose allocated block is now divided among several owners.
+
+        A prefetch transfers addresses to a node in advance. Each one here moves a part of the block to the
+        node that will claim the whole block.
+        """
         for record in records:
             first, node = record.addresses[0], self.node_for(record)
             runs = self._owners_of(record.network, first) if first.range.size > 1 else []

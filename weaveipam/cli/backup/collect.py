@@ -55,9 +55,10 @@ def merge_passes(
     first: Sequence[AllocationRecord], second: Sequence[AllocationRecord]
 ) -> list[AllocationRecord]:
     """
-    Merges two listings, and sorts the result by key.
+    Merges two consecutive listings of the cluster's allocations, and sorts the result by key.
 
-    A record from the first pass is kept only if the second has no record with its key or its addresses.
+    The second listing is newer, so a record from the first is included only if the second has no record with
+    the same key or addresses.
     """
     second_pass = Holders(second)
     missed = (
@@ -91,10 +92,16 @@ def _list_replicas(node: str) -> list[AllocationRecord]:
 
 
 def _durable_part(record: AllocationRecord) -> AllocationRecord | None:
-    """Returns the part of an allocation that should outlive its host, or None if there is none."""
+    """
+    Returns what a backup should store for an allocation, or None if it should store nothing.
+
+    A backup contains durable allocations and sticky names. A sticky name is a name that keeps its addresses
+    after its key has been released.
+    """
     if is_node_key(record.key, record.node):  # a node allocates its tunnel addresses again when it starts
         return None
-    # For a sticky name whose current user is not durable, keep only the name, as if the user had released it.
+    # If the key that currently uses a sticky name is not durable, or several keys share the name, store only
+    # the name and its addresses, as if those keys had been released.
     if record.is_shared or (record.name and not record.durable and not record.is_idle):
         return record.as_idle()
     return record if record.durable else None

@@ -37,9 +37,9 @@ class Backup:
     """The members that were unreachable, and whose allocations were read from their replicas."""
     is_partial: bool = False
     """
-    Whether the file contains only what one node knew.
+    Whether the file contains only the allocations that one node knew about.
 
-    If so, the gaps between its addresses may belong to the files of other nodes.
+    If so, the gaps between its addresses may be in use on other nodes, and be listed in their files.
     """
 
 

@@ -1,10 +1,13 @@
 """
-Computes which addresses a pool holds during and after a restore. This module performs no I/O.
+Computes which addresses a pool reserves during and after a restore. This module performs no I/O.
 
-A *hold* reserves addresses until the restore has claimed them, so that no other client can get them. Every
-daemon stores the hold, so nearby addresses are joined across small gaps to keep the list of ranges short.
-Such a gap always lies between two addresses of the backup. A repeated restore recognizes the gaps by this
-property, so an interrupted restore needs no other state.
+A *hold* is a temporary reservation that keeps other clients from getting the backup's addresses before the
+restore has claimed them. Every daemon stores the hold as a list of ranges, so that list should be short.
+Small gaps are therefore included: for the addresses .10, .12 and .15, the hold is the single range from .10
+to .15.
+
+An included gap always lies between two addresses of the backup. A later restore can thus work out from the
+backup alone which gaps to free again, and an interrupted restore needs to save no other state.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from weaveipam.core.protocol.values import Pool, RingId, by_ring
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 GAP_MAX = round(1 / DENSITY_MIN)
-"""Gaps of up to this many addresses are held too, so that daemons can transfer whole blocks."""
+"""The largest gap, in addresses, that a hold includes. Including gaps lets daemons transfer whole blocks."""
 
 
 class Addresses:
@@ -47,10 +50,13 @@ def widened_hold(
     pool: Pool, missing: Addresses, nested: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """
-    Yields the ranges that a pool holds during a restore.
+    Yields the ranges of a pool's hold for the duration of a restore.
 
-    These are its current hold, the `missing` addresses that will be claimed, and the ranges of the `nested`
-    pools that will be created.
+    Args:
+        pool: The pool, whose current hold is kept.
+        missing: The addresses that the restore will claim.
+        nested: The ranges of the pools that the restore will create inside this pool.
+        with_gaps: Whether to also include small gaps between the missing addresses.
     """
     # Nodes avoid blocks that are entirely reserved, so gaps would change which node gets which block.
     gap_max = GAP_MAX if with_gaps and not pool.per_node else 0
@@ -65,18 +71,22 @@ def narrowed_hold(
     pool: Pool, backup: Addresses, missing: Addresses, nested: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """
-    Yields the ranges that a pool still holds after a restore.
+    Yields the ranges that remain in a pool's hold after a restore.
 
-    The addresses of the `backup` and the ranges of the `nested` pools are removed from its current hold,
-    except for the addresses that are still `missing`.
+    Args:
+        pool: The pool, with its current hold.
+        backup: All addresses in the backup, which are removed from the hold.
+        missing: The addresses that have not been restored, and therefore stay in the hold.
+        nested: The ranges of the backup's pools inside this pool, which are removed from the hold.
+        with_gaps: Whether to also remove the gaps between the backup's addresses.
     """
     for part in pool.ranges:
         if not (held := held_in(part)):
             continue
         pieces = union((*part.reserved, *part.excluded))
         found = (backup.within(pool.network, part.family, piece) for piece in pieces)
-        # Within each run of unavailable addresses, lift the hold from the backup's first address to its last,
-        # which includes the gaps between them.
+        # In each contiguous range of reserved or excluded addresses, lift the hold from the backup's first
+        # address to its last, so that the gaps between them are freed too.
         if with_gaps:
             found = ((Range(each[0].start, each[-1].stop),) for each in found if each)
         spans = union((*chain.from_iterable(found), *nested))

@@ -1,4 +1,9 @@
-"""Determines which members can take part in a restore, and whether they have a quorum."""
+"""
+Determines which members can take part in a restore, and whether they have a quorum.
+
+A daemon's *identity* is its name and an incarnation number, which changes when the daemon loses its disk. The
+cluster can therefore still list an earlier identity of a daemon that is running.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +31,7 @@ class Members:
     unavailable: dict[str, str]
     """The reason why a member cannot accept claims, by member name."""
     has_quorum: bool
+    """Whether a majority of the electors (voting members) responds."""
 
 
 def read_members(local: str) -> Members:
@@ -44,8 +50,9 @@ def read_members(local: str) -> Members:
             f"daemon {local} runs an earlier release, which cannot protect addresses during a restore",
             "nothing was changed. Upgrade that daemon, or run the restore against an upgraded one",
         ) from None
-    # Ignore the earlier identities of daemons, which never respond. Of the rest, a member without
-    # `seconds_in_state` is reachable but has rejected the request, because it runs an earlier release.
+    # Ignore the earlier identities of daemons, which never respond. The response also lists the members that
+    # are reachable but rejected the request because they run an earlier release. Those have no
+    # `seconds_in_state`.
     unanswered = [member for member in probe["unanswered"] if not member["earlier"]]
     silent = {member["name"] for member in unanswered if member["seconds_in_state"] is not None}
     members = [

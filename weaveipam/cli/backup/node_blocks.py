@@ -70,8 +70,9 @@ def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
     """
     Predicts the blocks of new pools, in the same way that `NodeBlockClaims` chooses them.
 
-    A node gets the block that the restore holds for it, if there is one. The other nodes, in the order of
-    their names, get the lowest usable blocks. Blocks that are held for nodes not in `nodes` are used last.
+    A restore records each node's former block in `Pool.held_blocks`, and a node with such an entry gets that
+    block again. The other nodes, in the order of their names, get the lowest usable blocks. The former blocks
+    of nodes that are not in `nodes` are used last.
     """
     found: Blocks = {}
     for pool in pools:
@@ -99,9 +100,10 @@ def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
 
 def read_blocks(expected: int = 0, of_pools: Sequence[str] = ()) -> Blocks:
     """
-    Returns the blocks of all pools.
+    Asks the daemon which node has which block, for all `per_node` pools.
 
-    First waits up to `BLOCK_WAIT_S` until the pools in `of_pools` have a total of `expected` blocks.
+    Nodes need a moment to claim their blocks of a new pool. This function therefore polls until the pools in
+    `of_pools` have a total of `expected` blocks, or until `BLOCK_WAIT_S` has passed.
     """
     deadline = time.monotonic() + BLOCK_WAIT_S
     while True:

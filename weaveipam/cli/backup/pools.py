@@ -1,8 +1,10 @@
 """
-Restores the networks and pools of a backup, and holds the addresses that are still to be claimed.
+Restores the networks and pools of a backup, and reserves the addresses that are still to be claimed.
 
-A hold reserves addresses for the restore, so that no other client can get them. The `holds` module computes
-the ranges, and this module applies them to the pools.
+The reservation is called a *hold*. It keeps other clients from getting the backup's addresses before the
+restore has claimed them. The `holds` module computes its ranges, and this module applies them to the pools.
+
+Pools that have a `kind` can be *nested*, which means that one pool lies inside the range of another.
 """
 
 from __future__ import annotations
@@ -67,7 +69,7 @@ class PoolRestorer:
         self._records: Sequence[AllocationRecord] = ()
         """The allocations of the backup."""
         self._with_gaps = True
-        """Whether the gaps between the backup's addresses are held and released together with them."""
+        """Whether a hold also covers the small gaps between the backup's addresses."""
         self.results: dict[str, Result] = {}
         """The result for each pool of the backup, by name."""
         self.actions: dict[str, str] = {}
@@ -89,7 +91,7 @@ class PoolRestorer:
         return results
 
     def prepare(self, backup: Backup, missing: Addresses) -> None:
-        """Holds the `missing` addresses in all pools, and creates or replaces the pools of the backup."""
+        """Puts a hold on the `missing` addresses in all pools, and creates or replaces the backup's pools."""
         definitions, self._records = backup.pools, backup.allocations
         self._with_gaps = not backup.is_partial
         wanted = [(parse_pool(definition), definition) for definition in definitions]
@@ -103,7 +105,8 @@ class PoolRestorer:
                 ),
             )
         progress = StepCounter(f"of {len(definitions)} pools")
-        # Replacements can free addresses for new pools, and a nested pool needs its parent.
+        # The order matters: replacing an existing pool can free addresses that a new pool needs, and a nested
+        # pool can be created only after its parent.
         for pool, definition in sorted(wanted, key=lambda pair: self._sort_key(pair[0])):
             try:
                 self.results[pool.name] = self._restore(pool, definition, missing)
@@ -190,7 +193,12 @@ class PoolRestorer:
             note(f"there is no quorum, so the addresses that pool {pool.name} holds cannot be changed")
 
     def _write(self, current: Pool | None, pool: Pool, method: str, path: str, body: Definition) -> None:
-        """Sends a pool change together with the pool's hold and held blocks, and updates `pools`."""
+        """
+        Sends a pool change to the daemon, and updates `pools`.
+
+        The request also carries the pool's hold and, for a `per_node` pool, the block that each node had
+        according to the backup.
+        """
         hold = [format_range(*held) for held in hold_of(pool)]
         pool = with_held_blocks(pool, recorded_blocks(pool, self._records))
         body = {**body, "hold": hold}
@@ -239,6 +247,6 @@ def _failure(refused: Refused) -> Result:
 
 
 def _differences(one: Pool, other: Pool) -> str:
-    """Lists the settings in which two pools differ. Empty if there are none."""
+    """Returns the names of the settings in which two pools differ, separated by commas."""
     left, right = pool_table(one), pool_table(other)
     return ", ".join(sorted(key for key in left.keys() | right.keys() if left.get(key) != right.get(key)))

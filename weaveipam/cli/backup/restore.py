@@ -1,9 +1,18 @@
 """
-Runs the steps of a restore in order.
+Restores a backup into a running cluster.
 
-First, the pools put a hold on the backup's addresses that the cluster lacks, so that no other client can get
-them. The allocations are then claimed, and finally the hold shrinks to the addresses whose claims failed.
-Every step is safe to repeat.
+The machines in a backup may still be using their addresses, so the cluster must not allocate those addresses
+to other clients while the restore is in progress. A restore therefore has three steps, each of which is safe
+to repeat:
+
+1. Create the missing networks and pools, and put a *hold* on the addresses of the missing allocations. A hold
+is a temporary reservation in a pool, from which only a restore can allocate.
+2. Claim each missing allocation, which means requesting exactly its addresses for its key.
+3. Lift the hold. It stays on the addresses whose claims failed, and on those of the missing allocations that
+the user has not selected with `--node`, so that a later restore can still claim them.
+
+A *record* is one allocation in the backup. A cluster is *rebuilt* if it is not the cluster from which the
+backup was taken.
 """
 
 from __future__ import annotations
@@ -32,17 +41,26 @@ class Restoration(NamedTuple):
 
     networks: dict[str, Result]
     pools: PoolRestorer
+    """The object that restored the pools, which has the result for each of them."""
     allocations: list[tuple[AllocationRecord, Result]]
+    """Each selected record, with the result of claiming it."""
 
 
 def restore_backup(
     backup: Backup, nodes: Collection[str], *, replace_pools: bool, dry_run: bool, timeout_s: float
 ) -> Restoration:
     """
-    Restores the networks and pools of a backup, and the allocations of `nodes`, or all if it is empty.
+    Restores the networks, pools and allocations of a backup.
+
+    Args:
+        backup: The contents of the backup file.
+        nodes: The nodes whose allocations to restore. If this is empty, all allocations are restored.
+        replace_pools: Whether existing pools get the settings in the backup.
+        dry_run: Whether to only predict the results, without changing anything.
+        timeout_s: How many seconds to wait for consensus on each pool change.
 
     Raises:
-        Failure: the daemon is not ready, or has stopped responding. The addresses stay held.
+        Failure: the daemon is not ready, or has stopped responding. Any hold stays in place.
     """
     require_daemon()
     status = ready_status()
@@ -81,7 +99,12 @@ def restore_backup(
 
 
 def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> list[AllocationRecord]:
-    """Returns the cluster's allocations that share a key or name with a record, or have a nearby address."""
+    """
+    Returns the cluster's allocations that can affect the restore of these records.
+
+    An allocation is relevant if it has the key or the sticky name of a record, or if it lies within `GAP_MAX`
+    addresses of one. The others are dropped to save memory.
+    """
     names = {text for record in records for text in (record.key, record.unique_name) if text}
 
     def is_related(held: AllocationRecord) -> bool:
@@ -98,11 +121,14 @@ def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> 
 
 def _is_missing(record: AllocationRecord, holders: Holders, *, is_rebuilt: bool, may_move: bool) -> bool:
     """
-    Returns whether the cluster lacks a record, so that its addresses need a hold.
+    Returns whether a record is missing from the cluster, so that its addresses need a hold.
 
     The record's address or key may now belong to a different allocation. In the cluster that the backup came
     from, that allocation is newer and takes precedence. In a rebuilt cluster it does not, because the machine
     in the backup still uses the address.
+
+    `must_be_on_own_node` is set if the user has specified the record's node with `--node`. The record then
+    also counts as missing if its key is on another node, because the restore will move the key back.
     """
     users = holders.of_addresses(record)
     for held in users:
@@ -116,9 +142,10 @@ def _is_missing(record: AllocationRecord, holders: Holders, *, is_rebuilt: bool,
 
 def _node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> Blocks:
     """
-    Returns the blocks of all `per_node` pools.
+    Returns which node has which block, for the pools that assign one block to each node (`per_node`).
 
-    For new pools, this waits until the nodes have claimed their blocks, or predicts the blocks in a dry run.
+    If the restore has just created such a pool, this waits until the nodes have claimed their blocks. A dry
+    run predicts the blocks instead.
     """
     if not restorer.pools.per_node_pools:
         return {}
@@ -136,7 +163,11 @@ def _node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> 
 def _note_moved_keys(
     claimed: Sequence[tuple[AllocationRecord, Result]], claimer: BackupClaimer, *, dry_run: bool
 ) -> None:
-    """Warns about node-local keys that were restored on a different node, where their clients must follow."""
+    """
+    Warns about keys that were restored on a node other than their original one.
+
+    An ordinary key exists only on one daemon, so its client must send future requests to the new node.
+    """
     moves = [
         (record.node, target)
         for record, result in claimed

@@ -1,9 +1,12 @@
 """
 Detects cluster-wide problems by combining and comparing the reports of all members.
 
-A problem is a dictionary with `kind` and `detail`, like those that a daemon reports about itself, plus
-`nodes`, the names of the affected nodes. The `checked` parameters are responses from `/v1/cluster/check`, and
-a silent member is one that did not respond.
+Each daemon reports its own problems, but some problems become visible only when the reports are compared,
+such as members that run different releases, or an address that is allocated on two nodes.
+
+- A *problem* is a dictionary with a `kind`, a human-readable `detail`, and the names of the affected `nodes`.
+- A *cluster check* is the response from `/v1/cluster/check`, which contains the report of each member.
+- A *silent* member is one that did not respond to the cluster check.
 """
 
 from __future__ import annotations
@@ -44,11 +47,11 @@ class RangeUse(NamedTuple):
 
 def member_problems(checked: Mapping[str, Any], local_name: str = "") -> Iterator[Problem]:
     """
-    Yields the problems in a cluster check, for which the daemon named `local_name` has queried all members.
+    Yields the problems in a cluster check that the daemon named `local_name` has performed.
 
-    These are that daemon's own findings, the silent members, the problems that members report, and the
-    settings in which members differ. Every member reports the silent ones, so that problem is listed only
-    once, as `local_name` sees it.
+    The problems are that daemon's findings about Kubernetes, the silent members, the problems that each
+    member reports, and the settings in which members differ. When a member is silent, all other members
+    report that. To avoid repetition, only the local daemon's version of this problem is yielded.
     """
     # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
     found = [*map(finding_problem, checked.get("findings", ()))]
@@ -82,8 +85,8 @@ def with_silent_reports(problems: Sequence[Problem], checked: Mapping[str, Any])
     """
     Returns `problems` plus one entry for each of the `_SILENT_KINDS` that members have reported.
 
-    The table summarizes these reports in a single `no-answer` row, but scripts look for their kinds in the
-    JSON output.
+    `member_problems` replaces these reports with a single `no-answer` problem, which suits the table. The
+    JSON output needs the original kinds as well, because scripts look for them.
     """
     found = list(problems)
     summary = next((problem for problem in problems if problem["kind"] == "no-answer"), None)

@@ -140,9 +140,10 @@ def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table
 
 def _split_steps(kind: str, detail: str) -> list[str]:
     """
-    Splits the detail of a finding into the problem statement and the steps that follow it.
+    Splits the detail of a problem into its description and the steps that fix it.
 
-    A quoted message mixes our advice with text from a pod or a Kubernetes object, so it is not split.
+    Some kinds of problem quote text from a pod or a Kubernetes object. Their sentences cannot be told apart
+    from our advice, so that text is not split.
     """
     if kind in {REQUESTS_REFUSED, OBJECT_UNSERVED}:
         return [detail]
@@ -196,7 +197,8 @@ def _audit(known: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """
     Returns the duplicate and unallocated IPs among the addresses that Kubernetes reports.
 
-    Unallocated IPs are omitted for nodes that already report them in `known`.
+    Unallocated IPs are omitted for nodes that have already reported them in `known`, the problems found so
+    far.
     """
     if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in known):
         return []
@@ -216,9 +218,10 @@ def _duplicate_range(problem: Mapping[str, Any]) -> str | None:
 
 def _still_exist(uses: Iterable[RangeUse]) -> bool:
     """
-    Returns whether all these allocations still exist, or cannot be ruled out because a member is silent.
+    Returns whether all these allocations still exist. If a member does not respond, they are assumed to.
 
-    Listing the cluster is not atomic, so an address that was reallocated in the meantime can appear twice.
+    Listing the cluster is not atomic, so an address that was reallocated during the listing can look like a
+    duplicate IP. This second query rules that out.
     """
     for use in uses:
         query = query_of(node=use.node, network=use.network, range=use.range)

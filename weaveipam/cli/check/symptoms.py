@@ -1,8 +1,9 @@
 """
 Removes redundant problems from the output of a cluster-wide check.
 
-A symptom is a general finding, such as rejected requests. It is dropped if a more specific finding explains
-it, and merged if several nodes report it.
+Some problems are only *symptoms* of others. For example, if a pool is full, every node also reports that it
+rejects requests. Such a symptom is dropped if the output contains its cause. Otherwise, identical symptoms
+from several nodes are merged into one problem.
 """
 
 from __future__ import annotations

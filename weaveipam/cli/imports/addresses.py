@@ -1,4 +1,9 @@
-"""Claims the addresses that another IPAM has allocated, and prints the result for each address."""
+"""
+Claims the addresses that another IPAM has allocated, and prints the result for each address.
+
+To *claim* an address is to request exactly that address from the daemon, for the key of the container or host
+that already uses it.
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,13 @@
 """
 Imports the pools of a cluster-wide IPAM (Calico or whereabouts), and the addresses of one node.
 
-The other IPAM is called the *source*, and each address that it has allocated is an *entry*. An address that a
-pod uses without an entry is *unrecorded*. The import runs once on every node, and claims only that node's
-entries. `pod_pools` keeps the entries of the other nodes reserved in the meantime.
+An address must be allocated on the node that runs its pod, so the operator runs the import once on every
+node. Each run claims the addresses of its own node. The addresses of the other nodes stay reserved until
+their own import has run (see `pod_pools`).
+
+- The *source* is the IPAM that is being replaced.
+- An *entry* is an address that the source has allocated, together with its node and its container.
+- An address is *unrecorded* if a pod uses it although the source has no entry for it.
 """
 
 from __future__ import annotations
@@ -95,10 +99,13 @@ def import_cluster(found: SourceCluster, options: ImportOptions, node: str | Non
 
 def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, str]:
     """
-    Creates a network for each named address space, and maps the source's names to our networks.
+    Creates a network for each of the source's named address spaces (`network_name` in whereabouts).
 
     This must happen before any pool is created, because the CNI plugin uses the default network until the
     named one exists.
+
+    Returns:
+        The name of our network for each address space. The key for the unnamed address space is "".
     """
     names = {pool.network for pool in found.pools if pool.network}
     networks = {"": options.network or DEFAULT_NETWORK} | {name: name for name in names}
@@ -149,7 +156,9 @@ def _import_network(found: SourceCluster, options: ImportOptions, node: str, res
 
 
 def _without_excluded(entries: Iterable[SourceEntry], excluded: Ranges) -> tuple[SourceEntry, ...]:
-    """Drops the entries without a container, such as tunnel addresses, if the pools exclude them anyway."""
+    """
+    Drops the entries that have no container, such as tunnel addresses, if a pool excludes their address.
+    """
     return tuple(
         entry for entry in entries if isinstance(entry.holder, Attachment) or entry.address not in excluded
     )
@@ -161,15 +170,21 @@ def _without_released(
     """
     Drops the entries of containers that no longer exist.
 
-    The source still lists these containers, because their CNI DEL went to weaveipam. In case of doubt, an
-    entry is kept, because a leak does less harm than a duplicate IP.
+    The source still lists a container that was deleted after the switch to weaveipam, because the source
+    never saw its CNI DEL. In case of doubt, an entry is kept, because a leak does less harm than a duplicate
+    IP.
     """
     live = {each.holder for each in entries if each.address in reserved or not _has_ended(each, network)}
     return tuple(entry for entry in entries if entry.holder in live)
 
 
 def _has_ended(entry: SourceEntry, network: str) -> bool:
-    """Returns whether this daemon released the entry's address, or assigned it to the pod's newer sandbox."""
+    """
+    Returns whether this daemon's history shows that the entry's container no longer exists.
+
+    That is the case if an earlier import claimed the address and it has since been released, or if the
+    address now belongs to a newer sandbox of the same pod.
+    """
     history = _read_history(entry.address, network)
     own = [record for record in history if _is_key_of(entry, record["allocation"]["key"])]
     if own:

@@ -61,6 +61,6 @@ def _read(content: bytes) -> list[AllocationRecord]:
         document = document.get("allocations", [document])
     if not isinstance(document, list):
         raise FormatError("expected the output of weaveipam allocations -o json")
-    # A shared allocation is a sticky name that several containers use. Claim only the name, because the
-    # containers attach to it again when they are set up.
+    # A shared allocation is a sticky name whose addresses several containers use. Claim only the name and its
+    # addresses, because each container requests the name again when its network is set up.
     return [record.as_idle() if record.is_shared else record for record in read_records(document)]

@@ -1,15 +1,24 @@
 """
-Creates the pools of another IPAM, and reserves its addresses until their nodes have imported them.
+Creates pools that match those of another IPAM, and protects its addresses during a migration.
 
-The other IPAM is called the source, and each address that it has allocated is an entry. The first node to run
-the import reserves all entries, and labels the pool with a digest of them. Each node then lifts the
-reservations of the addresses that it has allocated. The label stops a repeated import from reserving
-addresses again that have been released in the meantime.
+The import runs on one node at a time, and each node claims only the addresses of its own pods. Until then, no
+other node may allocate those addresses. The first import therefore reserves the addresses of all nodes, and
+each import later lifts the reservations of the addresses that it has claimed.
 
-A pool that the controller derives from NetworkAttachmentDefinitions (NADs) covers only a part of its subnet,
-and the controller can change that part. Its digest therefore covers the entries of the whole subnet, and is
-written only once all of them have been reserved in some pool. From then on, the subnet is "settled": an entry
-that is neither reserved nor allocated must have been released, even if its address is no longer in the pool.
+An import can be repeated with the same input, and must not then reserve addresses that have been released in
+the meantime. To detect a repetition, the first import labels the pool with a *digest* (a hash) of the
+addresses that it has reserved.
+
+- The *source* is the IPAM that is being replaced, and a *source pool* is one of its pools or subnets.
+- An *entry* is an address that the source has allocated.
+- The *busy* addresses are those that the source has allocated or may allocate next. For Calico, these are
+  whole blocks.
+- A *derived* pool is one that the controller maintains for NetworkAttachmentDefinitions (NADs). It covers
+  only a part of its subnet, and the controller can change that part. Its digest therefore covers the entries
+  of the whole subnet.
+- A subnet is *settled* once all its entries have been reserved in some pool, and only then is that digest
+  written. If an entry of a settled subnet is neither reserved nor allocated, it must have been released, even
+  if its address is no longer in any pool.
 """
 
 from __future__ import annotations
@@ -171,9 +180,10 @@ class PoolAdopter:
         self, wanted: SourcePool, pools: Sequence[Pool], is_running: Callable[[SourceEntry], bool]
     ) -> dict[str, Any]:
         """
-        Makes sure that each address that is in use, or that a NAD can assign, is in a pool.
+        Creates or widens pools until they cover the needed parts of a subnet, and returns its output row.
 
-        `pools` are the existing pools that overlap `wanted`. Returns the output row for `wanted`.
+        An address is needed if it is in use, or if a NAD can assign it. `pools` are the existing pools that
+        overlap the subnet.
         """
         family = wanted.family
         for_pods = [pool for pool in pools if not _is_for_services(pool)]
@@ -233,9 +243,10 @@ class PoolAdopter:
 
     def _derived_labels(self, wanted: SourcePool) -> Mapping[str, str]:
         """
-        Returns the labels of a pool for part of a subnet.
+        Returns the labels for a new pool that covers only a part of a subnet.
 
-        If no NAD is left, the labels are copied from a derived pool.
+        If the subnet's NADs have all been deleted, the namespace label is copied from an existing derived
+        pool.
         """
         if "labels" in wanted.settings:
             return dict(wanted.settings["labels"])
@@ -307,12 +318,17 @@ class PoolAdopter:
         return self._digest([*pool["ranges"], *subnets])
 
     def _has_reserved(self, pool: Pool) -> bool:
-        """Returns whether a pool's label shows that its entries have been reserved, or it has no entries."""
+        """
+        Returns whether an earlier import has reserved the pool's entries, according to the pool's digest.
+
+        This is also true for a pool that has neither entries nor a digest.
+        """
         return _digest_of(pool) in {self._digest(pool["ranges"]), self._subnet_digest(pool)}
 
     def _is_settled(self, subnet: SourcePool) -> bool:
         """Returns whether an import has reserved all entries of a subnet."""
-        # Ignore Service pools, whose digest comes from an import that failed because of that pool.
+        # Ignore pools for Services. If one has a digest, it was left by an import that failed because that
+        # pool overlaps the subnet.
         pools = (pool for pool in self._overlapping(subnet) if not _is_for_services(pool))
         return any(_digest_of(pool) == self._subnet_digest(pool) for pool in pools)
 
@@ -419,11 +435,11 @@ class PoolAdopter:
 
     def _update(self, plan: Callable[[], Mapping[str, Patch]]) -> None:
         """
-        Applies the patches from `plan`, by pool name, and repeats until it returns no new ones.
+        Applies the patches that `plan` returns for each pool name, and repeats until there are no new ones.
 
-        Repeating is necessary because concurrent imports can overwrite each other's patches. The same patch
-        is never applied twice, because the controller legitimately restores the reservations of a
-        WeaveReservation.
+        Repeating is necessary because imports on other nodes can overwrite a patch. However, the same patch
+        is never applied twice. The controller restores reservations that come from a WeaveReservation, and
+        the import would otherwise keep removing them.
         """
         applied: list[tuple[str, Patch]] = []
         for _ in range(ATTEMPTS_MAX):
@@ -490,7 +506,7 @@ def _is_for_services(pool: Pool) -> bool:
 
 
 def _is_imported_for(pool: Pool, wanted: SourcePool) -> bool:
-    """Returns whether a pool is derived from NADs, and is named as an import would name `wanted`."""
+    """Returns whether a derived pool has the name that an import would give it for this source pool."""
     number = re.search(r"-\d+$", pool["name"])
     names = (wanted.name, wanted.name + (number[0] if number else ""))
     return _is_derived(pool) and pool["name"] in map(_shorten, names)
@@ -538,7 +554,7 @@ def _digest_of(pool: Pool) -> str:
 
 
 def _reserved(pool: Pool, family: Family) -> tuple[Range, ...]:
-    """Returns a pool's reserved addresses in one family, except those that it withholds anyway."""
+    """Returns a pool's reserved addresses in one family, without its gateways and excluded addresses."""
     parts = [part for part in pool["definition"]["ranges"] if isinstance(part, dict)]
     listed = _of_family((text for part in parts for text in part.get("reserve", ())), family)
     return subtract(listed, _withheld(pool, family))

@@ -1,4 +1,9 @@
-"""Creates Service pools from another load balancer's pools, and lists settings without an equivalent."""
+"""
+Creates pools for LoadBalancer Services from the pools of another load balancer, such as MetalLB.
+
+The output also lists the *gaps*, which are the other load balancer's settings that have no equivalent in
+weaveipam.
+"""
 
 from __future__ import annotations
 

@@ -5,8 +5,12 @@ A *record* describes an allocation that should exist, and to *claim* it is to re
 Each record is first compared with the cluster's allocations and pools. Only the missing ones are claimed, so
 the commands are safe to repeat, and a dry run can predict their results.
 
-A record can also be an *idle* sticky name, which keeps its addresses although no key uses it. Such a name is
-claimed with a temporary key, which is then released.
+A *sticky name* keeps its addresses after its key is released, and is *idle* while no key uses it. The API
+cannot create an idle name directly. Such a record is therefore claimed with a temporary key, which is then
+released.
+
+A *prefetch* is a request that transfers a whole block of addresses to a daemon before its claims, so that
+each claim does not need a transfer of its own.
 """
 
 from __future__ import annotations
@@ -121,7 +125,8 @@ class RecordClaimer:
         """
         Claims as many addresses of each record as possible, and returns the result for each address.
 
-        The addresses are already in use, so one that fails must not leave the others free for another key.
+        Unlike `claim_all`, this does not give up on a record if one of its addresses fails. A workload
+        already uses the other addresses, so they must not remain available to other keys.
 
         Args:
             records: Keys with single addresses. No two records have the same key or address.
@@ -150,7 +155,7 @@ class RecordClaimer:
         return self.node
 
     def _predict_address(self, record: AllocationRecord, holders: Holders, planned: Ranges) -> Result:
-        """Predicts the result for a record with one address, which may be one of several of its key."""
+        """Predicts the result of claiming one address. `record` has been reduced to that address."""
         (address,) = record.addresses
         same_key = holders.of_key(record, self.node)
         if same_key and record.ranges <= same_key.ranges:
@@ -171,9 +176,10 @@ class RecordClaimer:
 
     def _claim_all_but_one(self, record: AllocationRecord) -> tuple[RecordedRange, ...]:
         """
-        Retries a rejected record without each address in turn, and returns the unclaimed addresses.
+        Retries a rejected record with one address left out, and returns the addresses that remain unclaimed.
 
-        The addresses cannot be claimed one by one, because a key cannot get more addresses later.
+        Each address is left out in turn until a claim succeeds. Claiming the addresses one by one is not
+        possible, because addresses cannot be added to an existing key.
         """
         for omitted in record.addresses:
             others = tuple(each for each in record.addresses if each != omitted)
@@ -182,7 +188,12 @@ class RecordClaimer:
         return record.addresses
 
     def _send_addresses(self, records: Sequence[AllocationRecord]) -> list[Result]:
-        """Sends claims without a name, so that the daemon rejects addresses preallocated to a name."""
+        """
+        Sends a claim for each record, and returns the results.
+
+        The claims omit the `name` field, so that the daemon rejects an address that is preallocated to a
+        name.
+        """
         from weaveipam.cli.records.concurrent_claims import send_claims  # noqa: PLC0415 - slow to import
 
         fields = {"key", "network", "addresses", "durable", "labels"}
@@ -245,11 +256,16 @@ class RecordClaimer:
         return subtract([part.range], [*part.excluded, *part.reserved])
 
     def _with_unique_keys(self, records: Sequence[AllocationRecord]) -> Iterator[AllocationRecord]:
-        """Renames node-local keys that would collide on one daemon, as `weaveipam leave` does."""
+        """
+        Yields the records, with new keys for those that would collide on the same daemon.
+
+        Two nodes can each have a key `web`. If both records are now claimed on one daemon, one of the keys
+        becomes `web of NODE`, as in `weaveipam leave`.
+        """
         slots = [(record.network, record.key, self.node_for(record)) for record in records]
         keepers: dict[tuple[str, str, str], str] = {}
-        # Decide which record keeps a contested key: a cluster-wide key first, and then a record that stays on
-        # its own node.
+        # Decide which record keeps each key. A cluster-wide key has priority, followed by a record that is
+        # claimed on its original node.
         by_priority = sorted(
             zip(records, slots, strict=True),
             key=lambda pair: (not pair[0].cluster_key, pair[0].node != pair[1][2]),
@@ -266,9 +282,10 @@ class RecordClaimer:
         self, record: AllocationRecord, original: AllocationRecord, holders: Holders
     ) -> Result | None:
         """
-        Returns the result if existing allocations determine it, or None if the record must be claimed.
+        Compares a record with the existing allocations, and returns None if it still has to be claimed.
 
-        `original` is the record before `_with_unique_keys` renamed it.
+        Otherwise, the result says that the record is already present, or that it conflicts with another
+        allocation. `original` is the record before `_with_unique_keys` renamed it.
         """
         target = self.node_for(record)
         for held in holders.of_addresses(record):
@@ -290,7 +307,11 @@ class RecordClaimer:
         return _key_conflict(other) if other else None
 
     def _compare_node(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - used by BackupClaimer
-        """Returns the result for a record that exists as `held`, or None to claim it on another daemon."""
+        """
+        Returns the result for a record that already exists.
+
+        A subclass returns None to move it to another node.
+        """
         return Result.present()
 
     def _check(self, record: AllocationRecord) -> Result | None:
@@ -320,7 +341,9 @@ class RecordClaimer:
         return None
 
     def _check_gateways(self, record: AllocationRecord) -> Result | None:
-        """Returns a failure if a container has a gateway address. Other kinds of key may claim a gateway."""
+        """
+        Returns a failure if a container's address is a gateway. Only keys of other clients may claim one.
+        """
         if not record.key.startswith(CNI):
             return None
         for each, pool in self._pools_of(record):
@@ -330,7 +353,11 @@ class RecordClaimer:
         return None
 
     def _check_enabled(self, record: AllocationRecord, reason: Reason) -> Result | None:
-        """Returns a failure if a pool is disabled. `reason` varies by import, and scripts rely on it."""
+        """
+        Returns a failure with the given `reason` if one of the record's pools is disabled.
+
+        The reason is a parameter because the commands report different ones, on which scripts rely.
+        """
         for _, pool in self._pools_of(record):
             if pool.disabled:
                 detail = f"pool {pool.name} is disabled. To enable it: weaveipam pool enable {pool.name}"

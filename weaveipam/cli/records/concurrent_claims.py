@@ -1,8 +1,11 @@
 """
 Sends many claims to a daemon concurrently, so that they share disk syncs and round trips.
 
-An import sends one request per claim, and a restore sends batches. Both can first send prefetches: dry-run
-requests that make a daemon obtain a whole block of addresses in one transfer.
+A *claim* is a request for specific addresses. An import sends one HTTP request per claim, and a restore sends
+them in batches.
+
+Both can first send *prefetches*. A prefetch is a dry run of a request for a whole block. It allocates
+nothing, but as a side effect the daemon obtains the block from its owner in a single transfer.
 """
 
 from __future__ import annotations
@@ -34,7 +37,12 @@ TIMEOUTS_MAX = 64
 BATCH_CLAIMS, BATCH_BYTES = 128, 1 << 19
 """A restore starts a new batch once the current one has this many claims, or this many bytes of JSON."""
 CONCURRENT_BATCHES = 4
-"""The number of concurrent batches. It leaves half of a daemon's 1,024 pending requests to other clients."""
+"""
+The number of concurrent batches.
+
+Together they use half of the 1,024 pending requests that a daemon allows, which leaves the rest for other
+clients.
+"""
 BATCH_WAIT_S = 2 * CLAIM_WAIT_S
 _CLAIM = target_of("allocations", wait_s=CLAIM_WAIT_S)
 _PREFETCH = target_of("allocations", wait_s=PREFETCH_WAIT_S, dry_run="true")

@@ -47,7 +47,9 @@ def list_reachable(keep: Callable[[AllocationRecord], object] = bool) -> list[Al
 
 
 class Holders:
-    """An index of allocations by address, by key, and by sticky name or cluster-wide key."""
+    """
+    An index of allocations by address, by key, and by cluster-wide name (a sticky name or cluster-wide key).
+    """
 
     def __init__(self, records: Iterable[AllocationRecord]) -> None:
         self._by_range: dict[str, RangeIndex[AllocationRecord]] = {}

@@ -1,8 +1,10 @@
 """
 Chooses the blocks that a daemon obtains from other daemons before it claims many addresses.
 
-Claiming an address that another daemon owns costs one transfer, with a disk sync at both ends. A whole block
-also costs only one transfer, and it keeps the ring (the map of address owners) and the routing tables small.
+Claiming an address that another daemon owns costs one transfer, with a disk sync at both ends. Transferring a
+whole block costs no more, and keeps the ring (the map of address owners) and the routing tables small. A
+daemon therefore *prefetches* each block that contains enough *wanted* addresses, which are the addresses that
+it is about to claim.
 """
 
 from __future__ import annotations
@@ -16,7 +18,11 @@ from ring.address import Range, meeting
 BLOCK_BITS = range(12, 2, -1)
 """The block sizes to try, as powers of two: from 4,096 addresses down to 8."""
 DENSITY_MIN = 1 / 16
-"""The fraction of a block that must be wanted, so that other daemons keep most of a sparsely used pool."""
+"""
+The minimum fraction of wanted addresses in a block.
+
+Without this limit, a few scattered claims would take most of a pool away from the other daemons.
+"""
 WANTED_MIN = 3
 """The minimum number of wanted addresses in a block. With fewer, a prefetch saves almost nothing."""
 

@@ -92,7 +92,7 @@ class SingleNode:
         ):
             self.now = max(self.now + 0.01, self.node.wake_at)
             self.node.wake(self.now)
-        self.held_bytes = resident_bytes() - empty_bytes
+        self.memory_bytes = resident_bytes() - empty_bytes
         """The resident memory that the node and its allocations use."""
 
     def ask(self, request: Request) -> tuple[object, ...]:
@@ -128,7 +128,7 @@ def settings() -> NodeSettings:
 def measure(bench: Bench) -> list[Table]:
     """Times an allocation and its release in each case, and measures the memory used per allocation."""
     others = [pool(f"q{index}", f"11.{index // 256}.{index % 256}.0/24") for index in range(MANY_POOLS - 1)]
-    live = bench.rounds(MANY_LIVE)
+    live = bench.scaled(MANY_LIVE)
     bench.progress(f"starting with {live:,} allocations")
     large = SingleNode([pool("p", "10.0.0.0/8")], live)
     cases = {
@@ -138,8 +138,8 @@ def measure(bench: Bench) -> list[Table]:
         "a pool of an IPv6 /32": SingleNode([pool("p", "fd00::/32")], 0),
         f"{live:,} live": large,
     }
-    timings = run_interleaved({name: case.time_cycle for name, case in cases.items()}, bench.rounds(ROUNDS))
-    medians = [median(each) for each in timings.values()]
+    timings = run_interleaved({name: case.time_cycle for name, case in cases.items()}, bench.scaled(ROUNDS))
+    medians = [median(samples) for samples in timings.values()]
     growth = [seconds / medians[0] for seconds in medians]
     rows = [
         Row(text="an allocation and its release", unit="s", values=medians),
@@ -148,7 +148,7 @@ def measure(bench: Bench) -> list[Table]:
         Row(
             text="memory of each allocation",
             unit="B",
-            values=[*[None] * (len(cases) - 1), large.held_bytes / live],
+            values=[*[None] * (len(cases) - 1), large.memory_bytes / live],
         ),
     ]
     text = (

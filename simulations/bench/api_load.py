@@ -107,7 +107,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
         raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     defaults = Sizes()
     sizes = sizes or Sizes(
-        bench.rounds(defaults.nodes), bench.rounds(defaults.pods), bench.rounds(defaults.daemons)
+        bench.scaled(defaults.nodes), bench.scaled(defaults.pods), bench.scaled(defaults.daemons)
     )
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server:

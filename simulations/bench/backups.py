@@ -25,7 +25,7 @@ TIMEOUT_S = 900.0
 
 def measure(bench: Bench) -> list[Table]:
     """Restores a backup into a new cluster, restores it a second time, and then backs up that cluster."""
-    count = bench.rounds(ALLOCATIONS)
+    count = bench.scaled(ALLOCATIONS)
     records = _make_records(count)
     file = bench.directory / "backup.json"
     file.write_bytes(encode_backup(Backup("2026-01-01T00:00:00Z", "0" * 16, "", [], [], records)))

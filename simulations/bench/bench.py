@@ -26,6 +26,6 @@ class Bench:
     A smaller fraction is faster, but gives noisier results.
     """
 
-    def rounds(self, whole: int) -> int:
+    def scaled(self, full_amount: int) -> int:
         """Scales a count or duration of the full benchmark by `share`, and returns at least 1."""
-        return max(1, round(whole * self.share))
+        return max(1, round(full_amount * self.share))

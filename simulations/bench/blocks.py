@@ -79,7 +79,7 @@ class _Pods:
 
 def measure(bench: Bench) -> list[Table]:
     """Counts the contiguous ranges in the ring, and the minimum number of routes that cover them."""
-    seconds = bench.rounds(SECONDS)
+    seconds = bench.scaled(SECONDS)
     runs = [_simulate(block_size, used, seconds) for used in UTILIZATIONS for block_size in ("", BLOCK_SIZE)]
     rows = [
         Row(text="ranges", unit="", values=[ranges for ranges, _ in runs]),

@@ -67,11 +67,16 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
         start(daemon)
         medians = asyncio.run(_measure(bench, server.kubeconfig, str(daemon.socket), in_use))
     rows = [
-        Row(text="claims served", unit="/s", values=[COUNT / each for each in medians], more_is_better=True),
+        Row(
+            text="claims served",
+            unit="/s",
+            values=[COUNT / seconds for seconds in medians],
+            more_is_better=True,
+        ),
         Row(
             text=f"time, beside {in_use[0]:,}",
             unit="x",
-            values=[each / medians[0] for each in medians],
+            values=[seconds / medians[0] for seconds in medians],
             bar=SLOWDOWN_MAX,
         ),
     ]
@@ -100,7 +105,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
         await _time_round(client, 64, 1)  # wait until the controller is ready
         bench.progress("creating claims")
         durations: list[list[float]] = [[] for _ in in_use]
-        for _ in range(bench.rounds(ROUNDS)):
+        for _ in range(bench.scaled(ROUNDS)):
             for pool, times in enumerate(durations, 64):
                 times.append(await _time_round(client, pool, COUNT))
         return [median(times) for times in durations]

@@ -16,7 +16,7 @@ import click
 
 from simulations.bench.bench import FailedError
 from simulations.bench.page import missed_targets, render_table
-from simulations.bench.published import PART_ALIASES, benchmarks_page, scale_page
+from simulations.bench.published import BENCHMARK_ALIASES, benchmarks_page, scale_page
 from simulations.bench.results import BenchmarkRun, Entry, FleetRun, Results, Table
 from simulations.options import CommandError, examples, names_option
 from simulations.simulator.session import EXIT_INTERRUPTED
@@ -27,9 +27,9 @@ SCALE_PAGE = Path("docs/reference/scale.md")
 
 def _benchmark_names() -> Collection[str]:
     """Returns the names of all benchmarks, in running order."""
-    from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
+    from simulations.bench.registry import BENCHMARKS  # noqa: PLC0415 - keeps --help fast
 
-    return PARTS
+    return BENCHMARKS
 
 
 def _measurement_names() -> Collection[str]:
@@ -49,7 +49,7 @@ def _measurement_names() -> Collection[str]:
 @click.option(
     "--only",
     metavar="NAME,...",
-    callback=names_option("benchmark", lambda: [*_benchmark_names(), *PART_ALIASES]),
+    callback=names_option("benchmark", lambda: [*_benchmark_names(), *BENCHMARK_ALIASES]),
     help="Run only these benchmarks. Default: all.",
 )
 @click.option(
@@ -77,7 +77,7 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     if not out.parent.is_dir():
         raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
     results = _load_results(out.with_suffix(".json"), BenchmarkRun)
-    chosen = _benchmark_names() if only is None else {PART_ALIASES.get(name, name) for name in only}
+    chosen = _benchmark_names() if only is None else {BENCHMARK_ALIASES.get(name, name) for name in only}
     status = _run_jobs(
         (_run_benchmark(name, share) for name in _benchmark_names() if name in chosen), results
     )
@@ -93,10 +93,10 @@ def _run_benchmark(name: str, share: float) -> Iterator[BenchmarkRun]:
 
     This is a generator so that `_run_jobs` can treat it like the series of runs that `scale` produces.
     """
-    from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
-    from simulations.bench.run_benchmark import run_part  # noqa: PLC0415 - as above
+    from simulations.bench.registry import BENCHMARKS  # noqa: PLC0415 - keeps --help fast
+    from simulations.bench.run_benchmark import run_benchmark  # noqa: PLC0415 - as above
 
-    result = run_part(name, PARTS[name], share, _print_progress)
+    result = run_benchmark(name, BENCHMARKS[name], share, _print_progress)
     yield result
     _print_tables(result.tables)
 

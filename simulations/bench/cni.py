@@ -82,7 +82,7 @@ def measure(bench: Bench, columns: Sequence[int] = IN_USE) -> list[Table]:
     """Measures sequential and concurrent calls, for each number of addresses in use in `columns`."""
     with prepare_plugins(bench, columns) as programs:
         timings = Timings(programs)
-        for number in range(rounds := bench.rounds(ROUNDS)):
+        for number in range(rounds := bench.scaled(ROUNDS)):
             bench.progress(f"one caller, round {number + 1} of {rounds}")
             for name, calls in CALLS.items():
                 for in_use in (column for column in columns if column in calls):
@@ -93,7 +93,7 @@ def measure(bench: Bench, columns: Sequence[int] = IN_USE) -> list[Table]:
             for _ in range(BURST_ROUNDS):
                 for concurrency in CONCURRENCY_LEVELS:
                     for name in (OURS, HOST_LOCAL):
-                        timings.record((name, in_use, concurrency), max(concurrency, bench.rounds(count)))
+                        timings.record((name, in_use, concurrency), max(concurrency, bench.scaled(count)))
         host_local_version = f"{HOST_LOCAL} {version(programs[HOST_LOCAL, 0].path)}"
     return [
         _one_caller_table(timings, columns, host_local_version),

@@ -47,7 +47,7 @@ def find_regressions(
 
 
 def _changes(old: BenchmarkRun, new: BenchmarkRun) -> Iterator[Change]:
-    pace_ratio = new.pace_s / old.pace_s
+    machine_slowdown = new.pace_s / old.pace_s
     before = {
         (table.title, row.text, column): value
         for table in old.tables
@@ -62,6 +62,6 @@ def _changes(old: BenchmarkRun, new: BenchmarkRun) -> Iterator[Change]:
                     continue
                 factor = old_value / value if row.more_is_better else value / old_value
                 if row.unit in ("s", "/s"):
-                    factor /= pace_ratio
+                    factor /= machine_slowdown
                 where = f"{new.name}: {table.title}: {row.text}, {column}"
                 yield Change(where, factor, reading(old_value, row.unit), reading(value, row.unit))

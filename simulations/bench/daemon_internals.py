@@ -70,20 +70,20 @@ class ServingCost:
 
 def measure(bench: Bench) -> list[Table]:
     """Measures requests without a socket, requests through each socket, and joins of large clusters."""
-    served, cold_s = uvloop.run(_serve(bench.directory, bench.rounds(REQUESTS), bench.rounds(ROUNDS)))
-    return [_requests_table(served, cold_s), _sockets_table(bench, 2 * served[0].request_s), _merges_table()]
+    costs, cold_s = uvloop.run(_serve(bench.directory, bench.scaled(REQUESTS), bench.scaled(ROUNDS)))
+    return [_requests_table(costs, cold_s), _sockets_table(bench, 2 * costs[0].request_s), _merges_table()]
 
 
-def _requests_table(served: Sequence[ServingCost], cold_s: float) -> Table:
+def _requests_table(costs: Sequence[ServingCost], cold_s: float) -> Table:
     rows = [
-        Row(text="a request", unit="s", values=[load.request_s for load in served]),
-        Row(text="of that in the store", unit="s", values=[load.writing_s for load in served]),
-        Row(text="commits for each request", unit="", values=[load.commits for load in served]),
-        Row(text="longest stall of the event loop", unit="s", values=[load.stall_s for load in served]),
+        Row(text="a request", unit="s", values=[cost.request_s for cost in costs]),
+        Row(text="of that in the store", unit="s", values=[cost.writing_s for cost in costs]),
+        Row(text="commits for each request", unit="", values=[cost.commits for cost in costs]),
+        Row(text="longest stall of the event loop", unit="s", values=[cost.stall_s for cost in costs]),
         Row(
             text="an allocation after another program has run",
             unit="s",
-            values=[cold_s, *[None] * (len(served) - 1)],
+            values=[cold_s, *[None] * (len(costs) - 1)],
         ),
     ]
     text = (
@@ -96,8 +96,8 @@ def _requests_table(served: Sequence[ServingCost], cold_s: float) -> Table:
     )
 
 
-def _sockets_table(bench: Bench, without_s: float) -> Table:
-    """Times an allocation and its release through each socket. `without_s` is their time without one."""
+def _sockets_table(bench: Bench, baseline_s: float) -> Table:
+    """Times an allocation and its release through each socket. `baseline_s` is their time without one."""
     with single_daemon(bench.directory) as daemon:
         start(daemon)
 
@@ -109,8 +109,10 @@ def _sockets_table(bench: Bench, without_s: float) -> Table:
             "CNI socket": lambda: call(daemon, "ADD", "pod") + call(daemon, "DEL", "pod"),
             "HTTP": partial(time_call, by_http),
         }
-        medians = {name: median(each) for name, each in run_interleaved(jobs, bench.rounds(ROUNDS)).items()}
-    row = Row(text="an allocation and its release", unit="s", values=[without_s, *medians.values()])
+        medians = {
+            name: median(samples) for name, samples in run_interleaved(jobs, bench.scaled(ROUNDS)).items()
+        }
+    row = Row(text="an allocation and its release", unit="s", values=[baseline_s, *medians.values()])
     text = "Median time for one client that opens a new connection for each request."
     return Table(title="The CNI socket and HTTP", text=text, columns=["none", *medians], rows=[row])
 
@@ -131,12 +133,12 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
     driving = asyncio.ensure_future(driver.run())
     await _run_client(driver, 0, 1)  # wait until the node is ready
     cold_s = await _time_cold_allocations(driver, cold_count)
-    served = [await _run_clients(driver, clients, requests_count) for clients in CONCURRENCY_LEVELS]
+    costs = [await _run_clients(driver, clients, requests_count) for clients in CONCURRENCY_LEVELS]
     driver.stop()
     await driving
     await transport.close()
     store.close()
-    return served, cold_s
+    return costs, cold_s
 
 
 async def _run_clients(driver: Driver, clients: int, requests_count: int) -> ServingCost:

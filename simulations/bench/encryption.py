@@ -65,7 +65,7 @@ def time_round(ring: KeyRing, number: int) -> tuple[float, ...]:
 def measure(bench: Bench) -> list[Table]:
     """Times sealing, opening and rejecting a datagram with each key ring."""
     timings: dict[str, list[tuple[float, ...]]] = {name: [] for name in KEY_RINGS}
-    for number in range(bench.rounds(ROUNDS)):
+    for number in range(bench.scaled(ROUNDS)):
         for name, ring in KEY_RINGS.items():
             timings[name].append(time_round(ring, number))
     rows = [

@@ -25,7 +25,7 @@ STRAGGLERS = 10
 
 def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
     """Allocates all addresses twice: first from an unused pool, and again right after releasing them."""
-    count = max(STRAGGLERS, daemons_count, bench.rounds(ADDRESSES))
+    count = max(STRAGGLERS, daemons_count, bench.scaled(ADDRESSES))
     _, first = parse_address(FIRST_ADDRESS)
     with ExitStack() as stack:
         daemons = cluster_daemons(
@@ -39,14 +39,16 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         reused = run_burst(daemons, "ADD", count, "other")
     bursts = {"fresh": fresh, "just given back": reused}
     rows = [
-        Row(text="pods refused", unit="", values=[len(each.refused) for each in bursts.values()], bar=0),
-        Row(text="half are served", unit="s", values=[each.served_s(count // 2) for each in bursts.values()]),
+        Row(text="pods refused", unit="", values=[len(burst.refused) for burst in bursts.values()], bar=0),
+        Row(
+            text="half are served", unit="s", values=[burst.served_s(count // 2) for burst in bursts.values()]
+        ),
         Row(
             text=f"all but {STRAGGLERS}",
             unit="s",
-            values=[each.served_s(count - STRAGGLERS) for each in bursts.values()],
+            values=[burst.served_s(count - STRAGGLERS) for burst in bursts.values()],
         ),
-        Row(text="all", unit="s", values=[each.served_s(count) for each in bursts.values()]),
+        Row(text="all", unit="s", values=[burst.served_s(count) for burst in bursts.values()]),
     ]
     text = (
         f"{count:,} pods start on {daemons_count} real daemons, whose pool has {count:,} addresses. Up to"

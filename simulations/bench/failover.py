@@ -174,7 +174,7 @@ def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, 
         The mean for weaveipam, the mean for keepalived, and the maximum for weaveipam with `fast_failover`.
     """
     weaveipam_s, keepalived_s = zip(
-        *(_measure_power_cut(testbed) for _ in range(bench.rounds(ROUNDS))), strict=True
+        *(_measure_power_cut(testbed) for _ in range(bench.scaled(ROUNDS))), strict=True
     )
     daemon = testbed.cluster.daemons[STANDBY_NODE]
     daemon.ask(
@@ -182,7 +182,7 @@ def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, 
         "/v1/pools?wait=60",
         {"name": "fast", "ranges": WEAVEIPAM_IPS, "services": "local", "fast_failover": True},
     )
-    fast = [_measure_power_cut(testbed)[0] for _ in range(bench.rounds(FAST_ROUNDS))]
+    fast = [_measure_power_cut(testbed)[0] for _ in range(bench.scaled(FAST_ROUNDS))]
     daemon.ask("DELETE", "/v1/pools/fast?wait=60")
     return mean(weaveipam_s), mean(keepalived_s), max(fast)
 
@@ -296,7 +296,7 @@ def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
 def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
     """Measures the traffic and CPU usage of an idle node as the number of Services grows."""
     cluster, rates = testbed.cluster, []
-    counts = [bench.rounds(count) for count in SERVICES]
+    counts = [bench.scaled(count) for count in SERVICES]
     for keepalived in testbed.keepalived.values():
         keepalived.send(signal.SIGTERM)
 

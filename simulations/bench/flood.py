@@ -79,7 +79,7 @@ def measure(bench: Bench) -> list[Table]:
             "sent elsewhere": FloodResult(f"127.0.0.1:{free_port()}", "noise"),
             **{LABELS[kind]: FloodResult(target, kind) for kind in get_args(Kind)},
         }
-        for _ in range(bench.rounds(ROUNDS)):
+        for _ in range(bench.scaled(ROUNDS)):
             for sample in floods.values():
                 sample.measure_round(daemon, CALLS)
     medians = [median(sample.seconds) for sample in floods.values()]

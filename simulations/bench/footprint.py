@@ -40,16 +40,16 @@ START_S_MAX = 10.0
 
 def measure(bench: Bench) -> list[Table]:
     """Measures idle daemons, daemon startup and file sizes."""
-    return [idle(bench), starts(bench), files(bench)]
+    return [measure_idle(bench), measure_startup(bench), measure_file_sizes(bench)]
 
 
-def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
+def measure_idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
     """Measures the memory and CPU usage of a real daemon in idle clusters of the given sizes."""
     measurement = Measurement(
         name="idle",
-        run=partial(live.daemon, settle_s=bench.rounds(SETTLE_S), burst_s=1.0),
+        run=partial(live.daemon, settle_s=bench.scaled(SETTLE_S), burst_s=1.0),
         seeds={0: 1},
-        seconds={0: bench.rounds(IDLE_S)},
+        seconds={0: bench.scaled(IDLE_S)},
         loopback=True,
     )
     runs: dict[int, FleetRun] = {}
@@ -77,7 +77,7 @@ def _reading(run: FleetRun | None, name: str) -> float | None:
     return None if name == "cpu_share" and lag_s > LAG_S_MAX else value
 
 
-def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
+def measure_startup(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
     """Measures the time from process start until a daemon can allocate, with more and more allocations."""
     restarted = single_daemon(bench.directory, "again")
     full = {count: single_daemon(bench.directory, f"full-{count}") for count in counts}
@@ -88,13 +88,13 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
         add_allocations(daemon, count)
     daemons = {"again": restarted} | {f"with {count:,} allocations": daemon for count, daemon in full.items()}
     samples: dict[str, list[tuple[float, float, int]]] = {}
-    for number in range(bench.rounds(STARTS)):
+    for number in range(bench.scaled(STARTS)):
         for name, daemon in {"new": single_daemon(bench.directory, f"first-{number}"), **daemons}.items():
             with daemon:
                 readings = (start(daemon), daemon.cpu_s, daemon.rss_bytes)
             samples.setdefault(name, []).append(readings)
     ready_s, cpu_s, rss_bytes = (
-        [median(readings[index] for readings in each) for each in samples.values()] for index in range(3)
+        [median(readings[index] for readings in case) for case in samples.values()] for index in range(3)
     )
     rows = [
         Row(text="until it can allocate", unit="s", values=ready_s, bar=START_S_MAX),
@@ -110,7 +110,7 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
     return Table(title="A daemon starts", text=text, columns=[*samples], rows=rows)
 
 
-def files(bench: Bench) -> Table:
+def measure_file_sizes(bench: Bench) -> Table:
     """Measures the sizes of the wheel and of the installed CNI plugin."""
     out_dir = bench.directory / "dist"
     command = [

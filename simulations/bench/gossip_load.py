@@ -75,13 +75,13 @@ class FakeMember:
     def _next_change(self) -> Ownership:
         """Returns a change that assigns a range to a former member, with a newer epoch than any before."""
         family, whole = parse_range(RANGE)
-        number, places = next(self._numbers), whole.size // 2 // RUN_ADDRESSES
+        number, range_count = next(self._numbers), whole.size // 2 // RUN_ADDRESSES
         # Work downwards from the end of the pool, and start again at the end after reaching its middle.
-        start = whole.stop - (1 + number % places) * RUN_ADDRESSES
-        gone = Peer(f"gone-{number % 100}", 1)
+        start = whole.stop - (1 + number % range_count) * RUN_ADDRESSES
+        former_member = Peer(f"gone-{number % 100}", 1)
         return Ownership(
             RingId(DEFAULT_NETWORK, family),
-            (Run(start, start + RUN_ADDRESSES, Token(0, 1000 + number), gone, gone),),
+            (Run(start, start + RUN_ADDRESSES, Token(0, 1000 + number), former_member, former_member),),
         )
 
 
@@ -97,7 +97,7 @@ def measure(bench: Bench) -> list[Table]:
         config = write_config(bench.directory / "conf", {"type": OURS, "socket": str(daemon.cni_socket)})
         program = Program(install(bench.directory), config, build(SOURCE, bench.directory / "callers"))
         fake_member = FakeMember(daemon)
-        for _ in range(bench.rounds(ROUNDS)):
+        for _ in range(bench.scaled(ROUNDS)):
             for name in seconds:
                 with ExitStack() as gossip_load:
                     if name != "quiet":
@@ -108,7 +108,12 @@ def measure(bench: Bench) -> list[Table]:
     rows = [
         Row(text="ADD", unit="s", values=[median(durations) for durations in seconds.values()]),
         Row(text="ADD, p99", unit="s", values=p99_s),
-        Row(text="beside a quiet one", unit="x", values=[each / p99_s[0] for each in p99_s], bar=GROWTH_MAX),
+        Row(
+            text="beside a quiet one",
+            unit="x",
+            values=[latency_s / p99_s[0] for latency_s in p99_s],
+            bar=GROWTH_MAX,
+        ),
     ]
     text = (
         "Time from the start of the CNI plugin to its exit, with one caller. Each datagram changes the"

@@ -65,21 +65,25 @@ class _Grpc:
         return call(method.request(**fields))
 
 
-def measure(bench: Bench, held: int = ALLOCATIONS) -> list[Table]:
+def measure(bench: Bench, existing_count: int = ALLOCATIONS) -> list[Table]:
     """Measures both APIs in alternation, so that the machine's load does not affect their ratio."""
     path = bench.directory / "grpc.sock"
     with single_daemon(bench.directory) as daemon:
         start(daemon)
         daemon.terminate()
-        add_allocations(daemon, held)
+        add_allocations(daemon, existing_count)
         start(daemon)
         command = ["weaveipam", "grpc", "--listen", str(path), "--socket", str(daemon.socket)]
         with subprocess.Popen([sys.executable, "-m", *command], stderr=subprocess.DEVNULL) as server:
             try:
-                medians = asyncio.run(_measure(bench, str(daemon.socket), path, held))
+                medians = asyncio.run(_measure(bench, str(daemon.socket), path, existing_count))
             finally:
                 server.terminate()
-    texts = ("allocate and release", f"the same, {CONCURRENCY} clients at once", f"list {held:,} allocations")
+    texts = (
+        "allocate and release",
+        f"the same, {CONCURRENCY} clients at once",
+        f"list {existing_count:,} allocations",
+    )
     rows = []
     for text, (http_s, grpc_s) in zip(texts, medians, strict=True):
         rows.append(Row(text=text, unit="s", values=[http_s, grpc_s]))
@@ -92,9 +96,9 @@ def measure(bench: Bench, held: int = ALLOCATIONS) -> list[Table]:
     return [Table(title="Calls", text=description, columns=["HTTP", "gRPC"], rows=rows)]
 
 
-async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tuple[float, float]]:
+async def _measure(bench: Bench, socket: str, path: Path, existing_count: int) -> list[tuple[float, float]]:
     """Returns the median seconds over HTTP and over gRPC, for each of the three workloads."""
-    pairs = bench.rounds(PAIRS)
+    pairs = bench.scaled(PAIRS)
 
     async def sequential(client: _Http | _Grpc, prefix: str = "key") -> int:
         for number in range(pairs):
@@ -106,7 +110,7 @@ async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tup
 
     async def listing(client: _Http | _Grpc) -> int:
         count = await client.count()
-        assert count == held, count
+        assert count == existing_count, count
         return 1
 
     async with (
@@ -119,7 +123,7 @@ async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tup
         for work in (sequential, concurrent, listing):
             rounds = [
                 (await _time_per_operation(work(http)), await _time_per_operation(work(rpc)))
-                for _ in range(bench.rounds(ROUNDS))
+                for _ in range(bench.scaled(ROUNDS))
             ]
             medians.append((median(pair[0] for pair in rounds), median(pair[1] for pair in rounds)))
         return medians

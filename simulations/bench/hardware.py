@@ -8,11 +8,11 @@ from pathlib import Path
 from statistics import median
 from time import perf_counter
 
-PACE_ROUNDS = 25
+CALIBRATION_ROUNDS = 25
 """The number of repetitions of the calibration workload, each of which takes about 10 ms."""
 
 
-def machine() -> str:
+def describe_machine() -> str:
     """Returns a one-line description of the CPU, core count, memory, kernel and Python version."""
     processor = _field("/proc/cpuinfo", "model name") or platform.machine()
     memory_gb = int(_field("/proc/meminfo", "MemTotal").split()[0]) / 1e6
@@ -21,16 +21,16 @@ def machine() -> str:
     return f"{processor}, {cores} cores, {memory_gb:.0f} GB, {system}, Python {platform.python_version()}"
 
 
-def pace_s() -> float:
+def calibrate() -> float:
     """
     Returns the median seconds that a fixed calibration workload takes.
 
     The result shows how fast the machine currently is, so that the timings of two runs can be compared.
     """
-    return median(_work_s() for _ in range(PACE_ROUNDS))
+    return median(_time_workload() for _ in range(CALIBRATION_ROUNDS))
 
 
-def _work_s() -> float:
+def _time_workload() -> float:
     began = perf_counter()
     table: dict[str, int] = {}
     for number in range(50_000):

@@ -44,7 +44,7 @@ def measure(bench: Bench) -> list[Table]:
     plan = replace(single_daemon(directory, "none").plan, config=directory / "none.toml")
     with single_daemon(directory, "full") as full, Daemon(plan) as disabled:
         bench.progress("filling the history")
-        _fill_history(full, bench.rounds(ENTRIES))
+        _fill_history(full, bench.scaled(ENTRIES))
         programs = {}
         for daemon in (full, disabled):
             start(daemon)
@@ -54,11 +54,11 @@ def measure(bench: Bench) -> list[Table]:
                 program, write_config(directory / f"cni-{daemon.name}", ipam), callers
             )
         timings = Timings(programs)
-        for _ in range(bench.rounds(ROUNDS)):
+        for _ in range(bench.scaled(ROUNDS)):
             for name, in_use in programs:
                 # The 1 stands for a single caller.
                 timings.record((name, in_use, 1), CALLS)
-        query_s = median(_time_query(full, _FIRST_ADDRESS + number) for number in range(bench.rounds(ROUNDS)))
+        query_s = median(_time_query(full, _FIRST_ADDRESS + number) for number in range(bench.scaled(ROUNDS)))
     # Each row has the median duration with a full history, as a multiple of the duration without one.
     rows = [
         Row(

@@ -233,7 +233,7 @@ class _Testbed:
 
     async def more_instances(self, count: int) -> Table:
         """Measures the first few instances, creates most of the others in bulk, and measures the last few."""
-        rounds = self._bench.rounds(ROUNDS)
+        rounds = self._bench.scaled(ROUNDS)
 
         async def create_and_wait(number: int) -> None:
             await self._create_instance(number)
@@ -255,7 +255,7 @@ class _Testbed:
         The second daemon gets those other pools from its configuration, and the controller creates their
         WeavePool objects before the measurement starts.
         """
-        rounds = self._bench.rounds(ROUNDS)
+        rounds = self._bench.scaled(ROUNDS)
 
         def create(number: int) -> Awaitable[None]:
             return self._create_object(POOLS, f"p{number}", ranges=[_pool_range(number)])

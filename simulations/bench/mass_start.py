@@ -20,7 +20,7 @@ CLUSTER_PODS = 1000
 
 def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
     """Measures a burst on one daemon, a burst on all daemons, and a repeat after all daemons were killed."""
-    on_one, on_all = bench.rounds(SINGLE_NODE_PODS), max(daemons_count, bench.rounds(CLUSTER_PODS))
+    on_one, on_all = bench.scaled(SINGLE_NODE_PODS), max(daemons_count, bench.scaled(CLUSTER_PODS))
     with ExitStack() as stack:
         daemons = cluster_daemons(bench.directory, daemons_count, RANGE)
         for daemon in daemons:

@@ -56,7 +56,7 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
     with ApiServer(bench.directory / "kubernetes") as server, single_daemon(bench.directory) as daemon:
         start(daemon)
         timings = asyncio.run(_measure(bench, server, str(daemon.socket), counts))
-    ratios = [each / timings[0] for each in timings]
+    ratios = [seconds / timings[0] for seconds in timings]
     rows = [
         Row(text="processor time", unit="s", values=timings),
         Row(text=f"beside {counts[0]:,}", unit="x", values=ratios, bar=SLOWDOWN_MAX),
@@ -87,7 +87,9 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
 
         while started() != _CONTROLLERS:  # noqa: ASYNC110 - the manager has no event for new controllers
             await asyncio.sleep(0.05)
-        informer = next(it for it in running["network"].informers if it.source == ALL_NODES)
+        informer = next(
+            candidate for candidate in running["network"].informers if candidate.source == ALL_NODES
+        )
         (queue,) = running["network"].queues
         # Start far above the API server's resource versions, so that every injected update is newer.
         versions = itertools.count(1 << 40)
@@ -98,7 +100,7 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
                 await asyncio.sleep(0)
 
         timings: list[list[float]] = [[] for _ in counts]
-        for _ in range(bench.rounds(ROUNDS)):
+        for _ in range(bench.scaled(ROUNDS)):
             for count, times in zip(counts, timings, strict=True):
                 items = [_node(number, next(versions)) for number in range(count)]
                 await apply_changes(Changes(items, version=str(next(versions))))

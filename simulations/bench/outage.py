@@ -32,8 +32,8 @@ READY_S_MAX = 60.0
 
 def measure(bench: Bench) -> list[Table]:
     """Compares durable allocations, which must survive, with pod allocations, which need not."""
-    count = bench.rounds(ALLOCATIONS)
-    outcomes = [outage(count, durable=True), outage(count, durable=False)]
+    count = bench.scaled(ALLOCATIONS)
+    outcomes = [simulate_outage(count, durable=True), simulate_outage(count, durable=False)]
     rows = [
         Row(text="answered before", unit="", values=[count, count]),
         Row(text="lost", unit="", values=[lost_count for lost_count, _ in outcomes], bar=[0, None]),
@@ -47,7 +47,7 @@ def measure(bench: Bench) -> list[Table]:
     return [Table(title="All hosts lose their power", text=text, columns=["durable", "pods'"], rows=rows)]
 
 
-def outage(count: int, *, durable: bool) -> tuple[int, float]:
+def simulate_outage(count: int, *, durable: bool) -> tuple[int, float]:
     """
     Makes `count` allocations, and then power-cycles all hosts.
 

@@ -86,11 +86,11 @@ class Page:
         if summary := "".join(f"- {sentence}\n" for sentence in self._sentences(rows)):
             parts.append(summary)
         for excerpt in self.excerpts:
-            if found := [key for key in excerpt.rows if key in rows]:
-                first, _ = rows[found[0]]
-                shown = [replace(rows[key][1], text=excerpt.rows[key]) for key in found]
-                parts.append(render_table(excerpt.display(first, shown)))
-                parts += dict.fromkeys(f"{origins[title]}\n" for title, _ in found if title in origins)
+            if keys := [key for key in excerpt.rows if key in rows]:
+                first, _ = rows[keys[0]]
+                labelled_rows = [replace(rows[key][1], text=excerpt.rows[key]) for key in keys]
+                parts.append(render_table(excerpt.display(first, labelled_rows)))
+                parts += dict.fromkeys(f"{origins[title]}\n" for title, _ in keys if title in origins)
         return "\n".join(parts)
 
     def _sentences(self, rows: Mapping[tuple[str, str], tuple[Table, Row]]) -> Iterator[str]:

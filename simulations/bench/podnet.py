@@ -109,7 +109,7 @@ def measure(bench: Bench) -> list[Table]:
 def _daemon_with_many_pools(bench: Bench) -> Daemon:
     """Returns a daemon with the maximum number of pools, all of which are eligible for pods."""
     config = bench.directory / "pools.json"
-    numbers = range(min(POOLS_MAX, bench.rounds(POOLS_MAX)))
+    numbers = range(min(POOLS_MAX, bench.scaled(POOLS_MAX)))
     pools = [{"name": f"p{n}", "ranges": [f"10.{n >> 6}.{n % 64 * 4}.0/23"]} for n in numbers]
     config.write_text(json.dumps({"pool": pools}))
     return Daemon(replace(single_daemon(bench.directory, "crowded").plan, pools=(), config=config))
@@ -125,27 +125,27 @@ def _standard_conflist(directory: Path) -> dict[str, Any]:
 
 def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers: Path) -> Table:
     """Times ADD and DEL through each plugin chain, on an empty node and on a full one."""
-    documents = {
+    conflists = {
         name: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document()
         for name, daemon in daemons.items()
     }
-    documents[STANDARD] = _standard_conflist(bench.directory / "files")
-    documents[FLOOR] = {**documents[STANDARD], "plugins": [{"type": "floor"}]}
+    conflists[STANDARD] = _standard_conflist(bench.directory / "files")
+    conflists[FLOOR] = {**conflists[STANDARD], "plugins": [{"type": "floor"}]}
     timings: dict[tuple[str, str, int], list[float]] = {}
     with Lab() as lab:
-        nodes = {name: Node(lab, programs, callers, document) for name, document in documents.items()}
-        for present in EXISTING_PODS:
-            bench.progress(f"{present} pods on the node")
+        nodes = {name: Node(lab, programs, callers, document) for name, document in conflists.items()}
+        for pod_count in EXISTING_PODS:
+            bench.progress(f"{pod_count} pods on the node")
             for node in nodes.values():
-                while node.pods < present:
+                while node.pods < pod_count:
                     node.add_pod()
             # Keep the namespaces until the end, because the kernel deletes them in the background, which
             # would delay other calls.
-            for _ in range(bench.rounds(CHAIN_ROUNDS)):
+            for _ in range(bench.scaled(CHAIN_ROUNDS)):
                 for name, node in nodes.items():
                     time.sleep(PAUSE_S / len(nodes))
                     for verb, took_s in node.time_pod(lab.add_pod()).items():
-                        timings.setdefault((verb, name, present), []).append(took_s)
+                        timings.setdefault((verb, name, pod_count), []).append(took_s)
     rows = [
         Row(
             text=f"{verb}, {name}",
@@ -153,7 +153,7 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
             values=[median(timings[verb, name, pods]) for pods in EXISTING_PODS],
         )
         for verb in VERBS
-        for name in (documents if verb == "ADD" else (OURS, STANDARD))
+        for name in (conflists if verb == "ADD" else (OURS, STANDARD))
     ]
 
     def ratios(name: str, other: str) -> list[float]:
@@ -206,7 +206,7 @@ def _measure_bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path)
             for ipam, config in configs.items()
             for name in (BRIDGE, ipam)
         }
-        for _ in range(bench.rounds(ROUNDS)):
+        for _ in range(bench.scaled(ROUNDS)):
             for load, program in programs_by_load.items():
                 for verb in VERBS:
                     series = within(Path(host).name, partial(program.call, verb, 0, PODS))

@@ -3,10 +3,10 @@ Measures how the number and size of pools affect real daemons.
 
 There are three measurements:
 
-- `growth` compares the cost of pool operations in a *new* cluster, which has two pools, and in a *full* one,
-  which is close to the limits on pools and networks.
+- `measure_growth` compares the cost of pool operations in a *new* cluster, which has two pools, and in a
+  *full* one, which is close to the limits on pools and networks.
 - `measure_fill` measures the cost per prefix of `weaveipam fill`.
-- `pauses` measures how long a change to a very large pool delays unrelated allocations.
+- `measure_pauses` measures how long a change to a very large pool delays unrelated allocations.
 
 An *aggregate* is a pool that contains other pools, which are *nested* in it. A *network instance* is a Nephio
 resource that needs one network and three pools. In the results, "beside X" means "as a multiple of X".
@@ -62,7 +62,7 @@ PAUSE_S_MAX = 0.1
 """The most seconds by which a change may delay an allocation."""
 AFTER_S = 1.5
 """Seconds for which the measurement continues after a change, while the daemon merges its new ranges."""
-_PLAIN, _NESTED = 0x2000_0000, 0x4000_0000
+_TOP_LEVEL_START, _AGGREGATE_START = 0x2000_0000, 0x4000_0000
 """The first address used for top-level pools, and the first address of the aggregate."""
 _SENT = re.compile(r'^weaveipam_gossip_bytes_total\{(?=[^}]*dir="out")[^}]*\} (\S+)$', re.MULTILINE)
 
@@ -76,7 +76,11 @@ class Cost(NamedTuple):
 
 def measure(bench: Bench) -> list[Table]:
     """Measures pool operations for each cluster size, then `fill`, and then changes to large pools."""
-    return [*(growth(bench, members) for members in MEMBERS), measure_fill(bench), pauses(bench)]
+    return [
+        *(measure_growth(bench, members) for members in MEMBERS),
+        measure_fill(bench),
+        measure_pauses(bench),
+    ]
 
 
 # Pool operations in a new cluster and in a full one
@@ -87,12 +91,12 @@ def _block(first: int, number: int) -> str:
     return format_range(Family.V4, Range(first + (number << 8), first + (number + 1 << 8)))
 
 
-def _plain_pool(number: int) -> dict[str, Any]:
-    return {"name": f"p{number}", "ranges": _block(_PLAIN, 2 * number)}
+def _top_level_pool(number: int) -> dict[str, Any]:
+    return {"name": f"p{number}", "ranges": _block(_TOP_LEVEL_START, 2 * number)}
 
 
 def _nested_pool(number: int) -> dict[str, Any]:
-    table = {"name": f"n{number}", "ranges": _block(_NESTED, 2 * number), "kind": "network"}
+    table = {"name": f"n{number}", "ranges": _block(_AGGREGATE_START, 2 * number), "kind": "network"}
     return table | {"manual": True, "order": "sequential"}
 
 
@@ -106,12 +110,14 @@ def _instance_pools(number: int) -> Iterator[dict[str, Any]]:
 
 
 def _create(daemon: Daemon, number: int) -> None:
-    daemon.ask("POST", "/v1/pools", _plain_pool(number))
+    daemon.ask("POST", "/v1/pools", _top_level_pool(number))
 
 
 def _change(daemon: Daemon, number: int) -> None:
     # Replace the block's final "0/24" with "9", to exclude a single address.
-    daemon.ask("PATCH", f"/v1/pools/p{number}", {"exclude": [_block(_PLAIN, 2 * number)[:-4] + "9"]})
+    daemon.ask(
+        "PATCH", f"/v1/pools/p{number}", {"exclude": [_block(_TOP_LEVEL_START, 2 * number)[:-4] + "9"]}
+    )
 
 
 def _allocate(daemon: Daemon, number: int) -> None:
@@ -162,31 +168,33 @@ def restart_with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     Restarts a cluster with many additional pools and networks, and returns the seconds until it is ready.
 
     With a `share` of 1, the cluster reaches the limits on pools and networks, except for the room that one
-    round of `growth` needs. The pools are written directly into the stores, because 11,000 decisions would
-    take minutes. Each member owns a part of each pool.
+    round of `measure_growth` needs. The pools are written directly into the stores, because 11,000 decisions
+    would take minutes. Each member owns a part of each pool.
     """
     networks = range(BATCH, BATCH + round((NETWORKS_MAX - BATCH) * share))
     # Each network has three pools, a round needs up to `2 * BATCH` more, and the cluster already has two. The
     # remaining room is divided equally between top-level pools and nested pools.
     others = range(BATCH, BATCH + round((POOLS_MAX - 3 * NETWORKS_MAX - 2 * BATCH - 2) * share) // 2)
-    top_level = [*map(parse_pool, map(_plain_pool, others))]
+    top_level = [*map(parse_pool, map(_top_level_pool, others))]
     top_level += [parse_pool(table) for number in networks for table in _instance_pools(number)]
     pools = (*top_level, *map(parse_pool, map(_nested_pool, others)))
     for daemon in daemons:
         daemon.terminate()
     opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
-    records = [record for each in opened for record in each.records]
+    records = [record for database in opened for record in database.records]
     members = [record.peer for record in records if isinstance(record, Identity)]
-    config = max((it.config for it in records if isinstance(it, ConfigRecord)), key=lambda it: it.number)
+    config = max(
+        (item.config for item in records if isinstance(item, ConfigRecord)), key=lambda item: item.number
+    )
     config = replace(config, pools=with_changes(config.pools, pools, ()))
     put: list[Record] = [ConfigRecord(replace(config, networks=tuple(sorted(f"i{n}" for n in networks))))]
     # Divide the pools one by one. Otherwise adjacent pools would be divided as a single range, and the
     # members would spend minutes requesting their shares.
     for span in (span for pool in top_level for span in added_ranges((), [pool])):
         put += [Owned(span.ring, run) for addresses in span.ranges for run in divide(addresses, members)]
-    for each in opened:
-        each.store.write([Persist(tuple(put), (), Durability.HOST)])
-        each.store.close()
+    for database in opened:
+        database.store.write([Persist(tuple(put), (), Durability.HOST)])
+        database.store.close()
     return start_all(daemons)
 
 
@@ -231,20 +239,20 @@ def _clean_up(daemon: Daemon, first: int) -> None:
         daemon.ask("DELETE", f"/v1/networks/i{number}")
 
 
-def growth(bench: Bench, members: int) -> Table:
+def measure_growth(bench: Bench, members: int) -> Table:
     """Measures the same operations in a new cluster and in a full one, alternating between the two."""
-    rounds = bench.rounds(ROUNDS)
+    rounds = bench.scaled(ROUNDS)
     with (
         running_cluster(bench.directory / f"new{members}", members) as new,
         running_cluster(bench.directory / f"full{members}", members) as full,
     ):
         restart_s = restart_with_many_pools(full, min(1.0, bench.share))
-        time.sleep(bench.rounds(SETTLE_S))
+        time.sleep(bench.scaled(SETTLE_S))
         idle = [
-            _measure_cost(each, partial(time.sleep, bench.rounds(IDLE_S)), bench.rounds(IDLE_S))
-            for each in (new, full)
+            _measure_cost(cluster, partial(time.sleep, bench.scaled(IDLE_S)), bench.scaled(IDLE_S))
+            for cluster in (new, full)
         ]
-        sent = [_sent_bytes(each) for each in (new, full)]
+        sent = [_sent_bytes(cluster) for cluster in (new, full)]
         costs: dict[str, tuple[list[Cost], list[Cost]]] = {text: ([], []) for text in OPERATIONS}
         for _ in range(rounds):
             for text, work in OPERATIONS.items():
@@ -252,7 +260,10 @@ def growth(bench: Bench, members: int) -> Table:
                     samples.append(_measure_cost(daemons, partial(_run_batch, daemons[0], work, 0), BATCH))
             for daemons in (new, full):
                 _clean_up(daemons[0], 0)
-        sent = [(_sent_bytes(each) - before) / rounds for each, before in zip((new, full), sent, strict=True)]
+        sent = [
+            (_sent_bytes(cluster) - before) / rounds
+            for cluster, before in zip((new, full), sent, strict=True)
+        ]
     rows = [row for text in OPERATIONS for row in _rows(text, *costs[text])]
     # For the idle cluster, keep only the two rows about CPU time.
     rows += _rows("an idle second", idle[:1], idle[1:])[:2]
@@ -297,7 +308,7 @@ def _instance_yaml(count: int) -> str:
     head = "apiVersion: ipam.resource.nephio.org/v1alpha1\nkind: {}\nmetadata: {{name: {}}}\nspec: {}\n"
     documents = [head.format("NetworkInstance", "vpc", "{prefixes: [{prefix: 64.0.0.0/8}]}")]
     for number in range(count):
-        kind, spec = "IPPrefix", f"kind: network, prefix: {_block(_NESTED, number // 2)}"
+        kind, spec = "IPPrefix", f"kind: network, prefix: {_block(_AGGREGATE_START, number // 2)}"
         if number % 2:
             kind, spec = "IPClaim", "kind: network, createPrefix: true, prefixLength: 26"
         documents.append(head.format(kind, f"p{number}", f"{{networkInstance: {{name: vpc}}, {spec}}}"))
@@ -315,7 +326,7 @@ def measure_fill(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
     # The run without prefixes measures the fixed cost of the command.
     for count in (0, *counts):
         file = bench.directory / f"plan{count}.yaml"
-        file.write_text(_instance_yaml(count and bench.rounds(count)))
+        file.write_text(_instance_yaml(count and bench.scaled(count)))
         with single_daemon(bench.directory, f"fill{count}") as daemon:
             start(daemon)
             command = [sys.executable, "-m", "weaveipam", "fill", "--socket", str(daemon.socket), str(file)]
@@ -325,9 +336,9 @@ def measure_fill(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
             own_s.append(_children_cpu_s() - before)
     rows: list[Row] = []
     for process, (empty_s, *totals) in (("the daemon", daemon_s), ("`fill`", own_s)):
-        per_prefix = [total_s / bench.rounds(count) for total_s, count in zip(totals, counts, strict=True)]
+        per_prefix = [total_s / bench.scaled(count) for total_s, count in zip(totals, counts, strict=True)]
         net = [
-            max(total_s - empty_s, 0) / bench.rounds(count)
+            max(total_s - empty_s, 0) / bench.scaled(count)
             for total_s, count in zip(totals, counts, strict=True)
         ]
         rows.append(Row(text=f"{process}, for each prefix", unit="s", values=per_prefix))
@@ -357,13 +368,13 @@ def _longest_pause_s(
     return longest_s
 
 
-def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
+def measure_pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
     """Measures how long allocations from another pool are delayed while a large pool changes."""
     pauses_s: dict[str, list[float]] = {}
     with single_daemon(bench.directory, "pauses") as daemon:
         start(daemon)
-        for count in map(bench.rounds, counts):
-            blocks = [_block(_PLAIN, 2 * number) for number in range(count + 1)]
+        for count in map(bench.scaled, counts):
+            blocks = [_block(_TOP_LEVEL_START, 2 * number) for number in range(count + 1)]
             holes = [block.partition("/")[0] for block in blocks[1:]]
             steps: Mapping[str, tuple[Any, ...]] = {
                 "create a pool of so many ranges": ("POST", "/v1/pools", {"name": "r", "ranges": blocks[1:]}),

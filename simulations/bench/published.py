@@ -13,10 +13,10 @@ from simulations.bench.page import Cell, Excerpt, Page
 from simulations.bench.results import BenchmarkRun, Table
 
 # The titles of the stored tables that several entries below refer to.
-_CHAIN, _ONE, _RUSH, _PAUSE = "The whole chain", "One caller", "Pods at once", "Meanwhile"
-_CRASH, _POOL = "Crash and return", "A new pool"
+_POD_NETWORK, _ONE_CALLER, _MASS_START, _STALLS = "The whole chain", "One caller", "Pods at once", "Meanwhile"
+_CRASH, _NEW_POOL = "Crash and return", "A new pool"
 
-PART_ALIASES = {
+BENCHMARK_ALIASES = {
     "stalls": "pausing",
     "mass-start": "rushing",
     "api-load": "watching",
@@ -32,7 +32,7 @@ def _rows(table: str, *texts: str) -> dict[tuple[str, str], str]:
     return {(table, text): text for text in texts}
 
 
-BENCHMARKS = Page(
+BENCHMARKS_PAGE = Page(
     introduction="""\
 # Benchmarks
 
@@ -49,21 +49,21 @@ absolute times between tables from different machines.
     headlines={
         "At one pod per second, setting up a pod's interface, address and routes takes {}."
         " The standard plugins take {} as long on an empty node, and {} with 250 pods.": (
-            Cell(_CHAIN, "ADD, weaveipam", 0),
-            *(Cell(_CHAIN, "ADD, standard plugins beside ours", pods) for pods in (0, 250)),
+            Cell(_POD_NETWORK, "ADD, weaveipam", 0),
+            *(Cell(_POD_NETWORK, "ADD, standard plugins beside ours", pods) for pods in (0, 250)),
         ),
         "In a tight loop, allocating only the address (CNI ADD) takes {}. host-local takes {} as long with no"
         " addresses in use, {} with 1,000, and {} with 10,000.": (
-            Cell(_ONE, "ADD, weaveipam", 0),
-            *(Cell(_ONE, "host-local takes as long as", in_use) for in_use in (0, 1_000, 10_000)),
+            Cell(_ONE_CALLER, "ADD, weaveipam", 0),
+            *(Cell(_ONE_CALLER, "host-local takes as long as", in_use) for in_use in (0, 1_000, 10_000)),
         ),
         "With 32 concurrent callers, weaveipam has {} the throughput of host-local.": (
             Cell("Many callers", "as many ADDs as host-local", 32),
         ),
         "1,000 pods that start together on 10 daemons all have an address after {}."
         " If all daemons are then killed with `kill -9`, {} addresses are lost.": (
-            Cell(_RUSH, "all have", "1,000 over all"),
-            Cell(_RUSH, "allocations lost", "these, after kill -9 of all daemons"),
+            Cell(_MASS_START, "all have", "1,000 over all"),
+            Cell(_MASS_START, "allocations lost", "these, after kill -9 of all daemons"),
         ),
     },
     excerpts=(
@@ -78,10 +78,13 @@ absolute times between tables from different machines.
             across="Pods on the node",
             rows={
                 **_rows(
-                    _CHAIN, "ADD, weaveipam", "ADD, weaveipam with 10,000 pools", "ADD, standard plugins"
+                    _POD_NETWORK,
+                    "ADD, weaveipam",
+                    "ADD, weaveipam with 10,000 pools",
+                    "ADD, standard plugins",
                 ),
-                (_CHAIN, "ADD, only the kernel's work"): "ADD, lower bound (only the kernel's work)",
-                **_rows(_CHAIN, "DEL, weaveipam", "DEL, standard plugins"),
+                (_POD_NETWORK, "ADD, only the kernel's work"): "ADD, lower bound (only the kernel's work)",
+                **_rows(_POD_NETWORK, "DEL, weaveipam", "DEL, standard plugins"),
             },
         ),
         Excerpt(
@@ -89,7 +92,7 @@ absolute times between tables from different machines.
             text="Median time from the start of the IPAM plugin to its exit, with calls in a tight loop.",
             across="Addresses in use",
             rows=_rows(
-                _ONE,
+                _ONE_CALLER,
                 *("ADD, weaveipam", "ADD, p99, weaveipam", "ADD, host-local"),
                 *("DEL, weaveipam", "DEL, host-local"),
             ),
@@ -106,10 +109,10 @@ absolute times between tables from different machines.
                 "these, after kill -9 of all daemons": "The same pods after `kill -9` of all daemons",
             },
             rows={
-                (_RUSH, "pods refused"): "Rejected pods",
-                (_RUSH, "half have their address"): "Median",
-                (_RUSH, "all have"): "Maximum",
-                (_RUSH, "allocations lost"): "Lost allocations",
+                (_MASS_START, "pods refused"): "Rejected pods",
+                (_MASS_START, "half have their address"): "Median",
+                (_MASS_START, "all have"): "Maximum",
+                (_MASS_START, "allocations lost"): "Lost allocations",
             },
         ),
         Excerpt(
@@ -141,23 +144,26 @@ absolute times between tables from different machines.
                 "it takes": "Duration of the operation",
             },
             rows={
-                (_PAUSE, "an elector is replaced, and a new name is served"): (
+                (_STALLS, "an elector is replaced, and a new name is served"): (
                     "Replace an elector, with 10,000 names"
                 ),
-                (_PAUSE, "the daemon with all these names is off, and a new name is served"): (
+                (_STALLS, "the daemon with all these names is off, and a new name is served"): (
                     "Serve a new name while a daemon with 10,000 names is down"
                 ),
-                (_PAUSE, "it is removed, and the others keep its names"): (
+                (_STALLS, "it is removed, and the others keep its names"): (
                     "Remove that daemon, and adopt its names"
                 ),
-                (_PAUSE, "the controller counts the addresses of 9,900 pools"): (
+                (_STALLS, "the controller counts the addresses of 9,900 pools"): (
                     "Count the addresses of 9,900 pools for the controller"
                 ),
-                (_PAUSE, "a scrape of the metrics, with 9,900 pools"): "Scrape the metrics, with 9,900 pools",
-                (_PAUSE, "`check --all`, with 9,900 pools"): "Run `check --all`, with 9,900 pools",
-                (_PAUSE, "a member joins, with 9,900 pools"): "Add a member, with 9,900 pools",
-                (_PAUSE, "a list of 100,000 allocations"): "List 100,000 allocations",
-                (_PAUSE, "a pool of 10,000 ranges is created"): "Create a pool with 10,000 ranges",
+                (
+                    _STALLS,
+                    "a scrape of the metrics, with 9,900 pools",
+                ): "Scrape the metrics, with 9,900 pools",
+                (_STALLS, "`check --all`, with 9,900 pools"): "Run `check --all`, with 9,900 pools",
+                (_STALLS, "a member joins, with 9,900 pools"): "Add a member, with 9,900 pools",
+                (_STALLS, "a list of 100,000 allocations"): "List 100,000 allocations",
+                (_STALLS, "a pool of 10,000 ranges is created"): "Create a pool with 10,000 ranges",
             },
         ),
         Excerpt(
@@ -214,7 +220,7 @@ absolute times between tables from different machines.
     ),
 )
 
-SCALE = Page(
+SCALE_PAGE = Page(
     introduction="""\
 # Scale
 
@@ -254,38 +260,38 @@ It can also measure larger clusters, network partitions and false failure detect
                     "`peer remove --survivors` reclaims those of 90 % of the nodes, 10 s after they fail"
                 ),
                 (
-                    _POOL,
+                    _NEW_POOL,
                     "until each node can serve it alone (max)",
                 ): "Every node can allocate locally from a new /12",
-                (_POOL, "transfers of addresses"): "Address transfers needed to divide that /12",
+                (_NEW_POOL, "transfers of addresses"): "Address transfers needed to divide that /12",
             },
         ),
     ),
 )
 
 
-def benchmarks_page(parts: Sequence[BenchmarkRun]) -> str:
+def benchmarks_page(runs: Sequence[BenchmarkRun]) -> str:
     """Returns the benchmarks page, which states the date, commit and machine of each table."""
-    origins = {table.title: _origin(part) for part in parts for table in part.tables}
-    return BENCHMARKS.write((table for part in parts for table in part.tables), origins)
+    origins = {table.title: _origin(run) for run in runs for table in run.tables}
+    return BENCHMARKS_PAGE.write((table for run in runs for table in run.tables), origins)
 
 
-def _origin(part: BenchmarkRun) -> str:
-    display_names = {name: alias for alias, name in PART_ALIASES.items()}
-    options = f"--only {display_names.get(part.name, part.name)}"
-    if part.share != 1:
-        options += f" --share {part.share:g}"
-    commit = f" at commit {part.commit}" if part.commit else ""
-    return f"Measured on {part.date}{commit} with `{options}`. Machine: {part.machine}."
+def _origin(run: BenchmarkRun) -> str:
+    display_names = {name: alias for alias, name in BENCHMARK_ALIASES.items()}
+    options = f"--only {display_names.get(run.name, run.name)}"
+    if run.share != 1:
+        options += f" --share {run.share:g}"
+    commit = f" at commit {run.commit}" if run.commit else ""
+    return f"Measured on {run.date}{commit} with `{options}`. Machine: {run.machine}."
 
 
 def scale_page(tables: Sequence[Table], commits: Collection[str]) -> str:
     """Returns the scale page, which states the commits at which the runs were measured."""
-    known = ", ".join(sorted(filter(None, commits)))
-    if not known:
-        return SCALE.write(tables, {})
+    commit_list = ", ".join(sorted(filter(None, commits)))
+    if not commit_list:
+        return SCALE_PAGE.write(tables, {})
     origin = (
-        f"Measured at commit {known}, so the figures do not reflect later changes to the protocols."
+        f"Measured at commit {commit_list}, so the figures do not reflect later changes to the protocols."
         " They do not depend on the machine, because time is simulated."
     )
-    return SCALE.write(tables, {table.title: origin for table in tables})
+    return SCALE_PAGE.write(tables, {table.title: origin for table in tables})

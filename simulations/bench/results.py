@@ -69,7 +69,7 @@ class BenchmarkRun:
     """The result of one run of a benchmark."""
 
     name: str
-    """The benchmark's key in `PARTS`."""
+    """The benchmark's key in `BENCHMARKS`."""
     commit: str
     """The Git commit that was measured."""
     date: str
@@ -77,7 +77,7 @@ class BenchmarkRun:
     """The wall-clock duration of the run, in seconds."""
     machine: str
     pace_s: float
-    """The seconds that a fixed workload took just before the run. See `hardware.pace_s`."""
+    """The seconds that a fixed workload took just before the run. See `hardware.calibrate`."""
     share: float
     """The fraction of the full workload that was run. See `Bench.share`."""
     tables: Sequence[Table] = field(default_factory=tuple)
@@ -164,7 +164,7 @@ class Results(Generic[Entry]):
     def put(self, entry: Entry) -> None:
         """Adds or replaces a run, and rewrites the file atomically."""
         self._entries[entry.key] = entry
-        lines = [json.dumps(_rounded(asdict(each)), ensure_ascii=False) for each in self]
+        lines = [json.dumps(_rounded(asdict(run)), ensure_ascii=False) for run in self]
         temporary = self._path.with_suffix(".tmp")
         temporary.write_text(f'{{"{entry.LIST}": [\n' + ",\n".join(lines) + "\n]}\n")
         temporary.replace(self._path)

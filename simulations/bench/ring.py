@@ -99,7 +99,7 @@ def measure(bench: Bench) -> list[Table]:
         return time_call(OPERATIONS[name](rings[runs_count], runs_count, rng))
 
     jobs = {(name, count): partial(timed, name, count) for name in OPERATIONS for count in RUNS}
-    medians = {job: median(times) for job, times in run_interleaved(jobs, bench.rounds(ROUNDS)).items()}
+    medians = {job: median(times) for job, times in run_interleaved(jobs, bench.scaled(ROUNDS)).items()}
     rows: list[Row] = []
     for name in OPERATIONS:
         values = [medians[name, count] for count in RUNS]
@@ -118,7 +118,7 @@ def measure_equal_merge(bench: Bench) -> Table:
     """Times merging a ring with an equal ring that shares no objects with it."""
     pairs = {count: (ring_of(count), ring_of(count)) for count in EQUAL_RUNS}
     jobs = {count: partial(time_call, partial(merge, *pair)) for count, pair in pairs.items()}
-    values = [median(times) for times in run_interleaved(jobs, bench.rounds(ROUNDS)).values()]
+    values = [median(times) for times in run_interleaved(jobs, bench.scaled(ROUNDS)).values()]
     text = (
         "Daemons exchange only the differences between their rings, whereas Weave Net's peers sent the"
         " whole ring every 30 seconds. Its merge, written in Go, took 47 µs with one entry, 0.28 ms with"

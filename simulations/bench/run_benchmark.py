@@ -10,15 +10,17 @@ from pathlib import Path
 
 from simulations.bench.bench import Bench, FailedError
 from simulations.bench.callers import CallError
-from simulations.bench.hardware import machine, pace_s
-from simulations.bench.parts import Part
+from simulations.bench.hardware import calibrate, describe_machine
+from simulations.bench.registry import Benchmark
 from simulations.bench.results import BenchmarkRun
 from simulations.sources import commit
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.processes import DaemonError
 
 
-def run_part(name: str, part: Part, share: float, progress: Callable[[str], None]) -> BenchmarkRun:
+def run_benchmark(
+    name: str, benchmark: Benchmark, share: float, progress: Callable[[str], None]
+) -> BenchmarkRun:
     """
     Runs one benchmark, and returns its results.
 
@@ -27,20 +29,20 @@ def run_part(name: str, part: Part, share: float, progress: Callable[[str], None
 
     Args:
         name: The name under which the results are stored.
-        part: The benchmark to run.
+        benchmark: The benchmark to run.
         share: The fraction of the full workload to run, such as 0.1 for a quick, rough result.
         progress: Called with each progress message.
 
     Raises:
         FailedError: a required binary is missing, or a plugin, command or daemon failed.
     """
-    progress(f"{name}: {part.title}")
+    progress(f"{name}: {benchmark.title}")
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
         bench = Bench(Path(directory), lambda line: progress(f"{name}: {line}"), share)
-        pace = pace_s()
+        calibration_s = calibrate()
         try:
-            tables = part.measure(bench)
+            tables = benchmark.measure(bench)
         except (CallError, DaemonError, OSError, PluginError, subprocess.CalledProcessError) as error:
             raise FailedError(f"{name} was not measured: {error}") from error
     return BenchmarkRun(
@@ -48,8 +50,8 @@ def run_part(name: str, part: Part, share: float, progress: Callable[[str], None
         commit=commit(),
         date=time.strftime("%Y-%m-%d"),
         wall_s=time.monotonic() - began,
-        machine=machine(),
-        pace_s=pace,
+        machine=describe_machine(),
+        pace_s=calibration_s,
         share=share,
         tables=tables,
     )

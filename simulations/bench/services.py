@@ -54,7 +54,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
         Row(
             text=f"median, beside {in_use[0]:,}",
             unit="x",
-            values=[each / medians[0] for each in medians],
+            values=[seconds / medians[0] for seconds in medians],
             bar=SLOWDOWN_MAX,
         ),
     ]
@@ -72,7 +72,7 @@ async def _measure(bench: Bench, in_use: Sequence[int]) -> list[list[float]]:
         clients = [await _start_cluster(bench, stack, count) for count in in_use]
         bench.progress("creating one Service at a time")
         timings: list[list[float]] = [[] for _ in in_use]
-        for number in range(bench.rounds(ROUNDS)):
+        for number in range(bench.scaled(ROUNDS)):
             for client, times in zip(clients, timings, strict=True):
                 times.append(await _time_new_service(client, f"new-{number}"))
         return timings

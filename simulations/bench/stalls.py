@@ -66,30 +66,30 @@ def measure_with_names(bench: Bench) -> Iterator[Row]:
     A member joins and replaces an elector. Then another elector, which holds all the names, is killed and
     removed.
     """
-    count = bench.rounds(NAMES)
+    count = bench.scaled(NAMES)
     bench.progress(f"{count:,} names")
     with running_cluster(bench.directory / "names", 3) as daemons, _newcomer(daemons[0]) as newcomer:
-        first, lost, former = daemons
-        _restart_with_allocations([lost, first, former], partial(_named_allocations, max(0, count - 3)))
+        first, failing, replaced = daemons
+        _restart_with_allocations([failing, first, replaced], partial(_named_allocations, max(0, count - 3)))
 
         def replace_elector() -> None:
-            first.ask("POST", "/v1/electors/replace", {"names": [former.name]})
-            first.wait(lambda: not _is_elector(first, former), "with other electors", TIMEOUT_S)
+            first.ask("POST", "/v1/electors/replace", {"names": [replaced.name]})
+            first.wait(lambda: not _is_elector(first, replaced), "with other electors", TIMEOUT_S)
             _allocate_name(first, "last")
 
         def serve_names() -> None:
-            lost.kill()
+            failing.kill()
             _allocate_name(first, "later")
 
         def remove() -> None:
-            ask = partial(first.ask, "POST", f"/v1/peers/{lost.name}/remove")
-            first.wait(lambda: bool(ask()["removed"]), f"without {lost.name}", TIMEOUT_S)
+            ask = partial(first.ask, "POST", f"/v1/peers/{failing.name}/remove")
+            first.wait(lambda: bool(ask()["removed"]), f"without {failing.name}", TIMEOUT_S)
 
         yield _measure_stall(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
         yield _measure_stall(
             "an elector is replaced, and a new name is served", [*daemons, newcomer], replace_elector
         )
-        others = [first, former, newcomer]
+        others = [first, replaced, newcomer]
         for text, work in (
             ("the daemon with all these names is off, and a new name is served", serve_names),
             ("it is removed, and the others keep its names", remove),
@@ -116,19 +116,19 @@ def measure_with_pools(bench: Bench) -> Iterator[Row]:
 
 def measure_with_allocations(bench: Bench) -> Iterator[Row]:
     """Yields the rows for a cluster in which one daemon has many allocations, and for a large new pool."""
-    count = bench.rounds(ALLOCATIONS)
-    bench.progress(held := f"{count:,} allocations")
+    count = bench.scaled(ALLOCATIONS)
+    bench.progress(label := f"{count:,} allocations")
     with running_cluster(bench.directory / "held", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         first, second, _ = daemons
         _restart_with_allocations(
             daemons,
             lambda me, runs, template: _pod_allocations(count * (me.name == first.name), runs, template),
         )
-        yield _measure_stall(f"a list of {held}", daemons, _get(first, "/v1/allocations"))
+        yield _measure_stall(f"a list of {label}", daemons, _get(first, "/v1/allocations"))
         yield _measure_stall("the same at another daemon", daemons, _get(second, "/v1/cluster/allocations"))
-        yield _measure_stall(f"`check --all`, with {held}", daemons, _get(second, "/v1/cluster/check"))
-        yield _measure_stall(f"a member joins, with {held}", daemons, partial(_join, newcomer))
-        starts = (0x2000_0000 + 512 * number for number in range(bench.rounds(RANGES)))
+        yield _measure_stall(f"`check --all`, with {label}", daemons, _get(second, "/v1/cluster/check"))
+        yield _measure_stall(f"a member joins, with {label}", daemons, partial(_join, newcomer))
+        starts = (0x2000_0000 + 512 * number for number in range(bench.scaled(RANGES)))
         ranges = [f"{format_address(Family.V4, start)}/24" for start in starts]
         body = {"name": "wide", "ranges": ranges}
         create = partial(http_request, first.socket, "POST", "/v1/pools?wait=60", body, TIMEOUT_S)
@@ -165,7 +165,7 @@ def _join(newcomer: Daemon) -> None:
 
 
 def _is_elector(daemon: Daemon, member: Daemon) -> bool:
-    return any(each["name"] == member.name for each in daemon.ask("GET", "/v1/decisions")["electors"])
+    return any(elector["name"] == member.name for elector in daemon.ask("GET", "/v1/decisions")["electors"])
 
 
 def _allocate_name(daemon: Daemon, name: str) -> None:
@@ -193,12 +193,14 @@ def _restart_with_allocations(
         daemon.terminate()
     opened = [Store.open(daemon.plan.directory / "data" / STORE_NAME) for daemon in daemons]
     template = next(record.allocation for record in opened[0].records if isinstance(record, Leased))
-    for each in opened:
-        me = next(record.peer for record in each.records if isinstance(record, Identity))
-        runs = [record.run for record in each.records if isinstance(record, Owned) and record.run.owner == me]
+    for database in opened:
+        me = next(record.peer for record in database.records if isinstance(record, Identity))
+        runs = [
+            record.run for record in database.records if isinstance(record, Owned) and record.run.owner == me
+        ]
         put: tuple[Record, ...] = tuple(map(Leased, generate(me, sorted(runs), template)))
-        each.store.write([Persist(put, (), Durability.HOST)])
-        each.store.close()
+        database.store.write([Persist(put, (), Durability.HOST)])
+        database.store.close()
     for daemon in daemons:
         daemon.start()
     for daemon in daemons:
@@ -227,8 +229,8 @@ def _named_allocations(
     for name in (f"production/database-{number}" for number in range(count)):
         address = name_address(name)
         if any(run.range.covers(address) for run in runs):
-            pod, own = next(pods), template.addresses[-1]._replace(range=address)
-            yield pod._replace(name=name, addresses=(*pod.addresses, own))
+            pod, name_entry = next(pods), template.addresses[-1]._replace(range=address)
+            yield pod._replace(name=name, addresses=(*pod.addresses, name_entry))
 
 
 def _wait_until_idle(daemons: Sequence[Daemon]) -> None:
@@ -255,7 +257,7 @@ def _measure_stall(text: str, daemons: Sequence[Daemon], work: Callable[[], obje
     context = multiprocessing.get_context("spawn")
     connection, child_connection = context.Pipe()
     clients = context.Process(
-        target=_run_clients, args=(child_connection, [(each.socket, each.pid) for each in daemons])
+        target=_run_clients, args=(child_connection, [(daemon.socket, daemon.pid) for daemon in daemons])
     )
     clients.start()
     child_connection.close()

@@ -92,7 +92,7 @@ def simulate(round_trip_s: float, rate: float, count: int, *, prefetch: bool = T
 
 def measure(bench: Bench) -> list[Table]:
     """Measures each request rate and round-trip time, with and without requesting addresses in advance."""
-    count = bench.rounds(ADDS)
+    count = bench.scaled(ADDS)
     cases = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
     prefetching = [simulate(trip_s, rate, count) for trip_s, rate in cases]
     on_demand = [simulate(trip_s, rate, count, prefetch=False) for trip_s, rate in cases]

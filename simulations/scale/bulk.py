@@ -38,26 +38,26 @@ def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
             fleet.timeline.after(rng.uniform(0.0, seconds), _publish_change, fleet, fleet.hosts[name])
     fleet.run(seconds)
     fleet.run(1.0)  # let the last changes spread within their side
-    differing = len({host.fingerprint for host in hosts})
+    fingerprint_count = len({host.fingerprint for host in hosts})
     before, began = fleet.network.total.copy(), fleet.now
     accounts = {name: fleet.network.accounts[name].sent.copy() for name in names}
     fleet.network.heal()
-    equal = fleet.run_until(lambda: len({host.fingerprint for host in hosts}) == 1, EQUAL_WITHIN_S)
+    has_converged = fleet.run_until(lambda: len({host.fingerprint for host in hosts}) == 1, EQUAL_WITHIN_S)
     equal_s = fleet.now - began
     sync_traffic = fleet.network.total.since(before)
     sent_bytes_max = max(fleet.network.accounts[name].sent.since(accounts[name]).all_bytes for name in names)
-    seen = fleet.run_until(
+    all_see_all = fleet.run_until(
         lambda: all(host.gossip.members.alive_count == len(hosts) - 1 for host in hosts), EQUAL_WITHIN_S, 0.1
     )
     total_traffic = fleet.network.total.since(before)
     return {
         "seconds": seconds,
-        "differing": float(differing),
-        "equal_s": equal_s if equal else None,
+        "differing": float(fingerprint_count),
+        "equal_s": equal_s if has_converged else None,
         "sent_bytes_per_node": sync_traffic.all_bytes / len(hosts),
         "sent_bytes_max": float(sent_bytes_max),
         "streamed_bytes_per_node": sync_traffic.streamed_bytes / len(hosts),
-        "all_see_all_s": fleet.now - began if seen else None,
+        "all_see_all_s": fleet.now - began if all_see_all else None,
         "sent_bytes_per_node_until_seen": total_traffic.all_bytes / len(hosts),
     }
 
@@ -73,13 +73,13 @@ def newcomer(fleet: Fleet, _rng: Random) -> Readings:
     began = fleet.now
     new_host.start()
     account = fleet.network.accounts[new_host.name]
-    equal = fleet.run_until(lambda: new_host.fingerprint == reference.fingerprint, EQUAL_WITHIN_S)
+    has_converged = fleet.run_until(lambda: new_host.fingerprint == reference.fingerprint, EQUAL_WITHIN_S)
     equal_s, received = fleet.now - began, account.received.copy()
     ready = fleet.run_until(lambda: new_host.reports["ready"] > 0, EQUAL_WITHIN_S)
     ready_s = fleet.now - began
     fleet.run(5.0)
     return {
-        "equal_s": equal_s if equal else None,
+        "equal_s": equal_s if has_converged else None,
         "ready_s": ready_s if ready else None,
         "received_bytes": float(received.all_bytes),
         "received_bytes_after_5_s": float(account.received.all_bytes),
@@ -107,13 +107,13 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
         host.start()
         host.ask(number, Allocate("pod"), on_response)
     fleet.run_until(lambda: len(served_s) + len(refused) == len(new_hosts), SERVED_WITHIN_S)
-    served, served_runs, grants = (
+    join_traffic, ring_size, grants = (
         fleet.network.total.since(before),
         reference.runs_count,
         _count_grants(fleet),
     )
     fleet.run(seconds)
-    quiet = fleet.network.total.since(before)
+    total_traffic = fleet.network.total.since(before)
     nodes, count = len(fleet.hosts), len(new_hosts)
     return {
         "seconds": seconds,
@@ -122,12 +122,12 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
         "half_s": served_s[len(served_s) // 2] if served_s else None,
         "all_s": served_s[-1] if len(served_s) == count else None,
         "grants_per_node": grants / count,
-        "sent_bytes_per_node": served.all_bytes / nodes,
-        "datagrams_per_node": served.datagrams / nodes,
-        "runs": float(served_runs),
+        "sent_bytes_per_node": join_traffic.all_bytes / nodes,
+        "datagrams_per_node": join_traffic.datagrams / nodes,
+        "runs": float(ring_size),
         "runs_after_quiet": float(reference.runs_count),
         "grants_per_node_in_quiet": (_count_grants(fleet) - grants) / count,
-        "sent_bytes_per_node_in_quiet": (quiet.all_bytes - served.all_bytes) / nodes,
+        "sent_bytes_per_node_in_quiet": (total_traffic.all_bytes - join_traffic.all_bytes) / nodes,
     }
 
 

@@ -124,12 +124,12 @@ class Host(Machine):
     """The gossip component of the most recently started node."""
     on_owned: Callable[[Host, Owned], None] = staticmethod(lambda _host, _owned: None)
     """Called for each ownership record after the host has committed it."""
-    delayed: Callable[[], float] = staticmethod(float)
+    next_delay_s: Callable[[], float] = staticmethod(float)
     """Called for each incoming packet. Returns the seconds by which to delay it, or 0 for no delay."""
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
-        """Passes a packet to the node, after the delay that `delayed` returns."""
-        delay_s = self.delayed()
+        """Passes a packet to the node, after the delay that `next_delay_s` returns."""
+        delay_s = self.next_delay_s()
         if delay_s > 0:
             self._timeline.after(delay_s, self._deliver_delayed, packet, source)
         else:
@@ -254,17 +254,17 @@ class Fleet:
         """Yields one run per node in the pool's lower half, and small runs of former members in the rest."""
         (pool_range,) = self._genesis.pools[0].ranges
         whole, count = pool_range.range, len(self._identities)
-        foreign = max(0, self.shape.runs_count - count)
+        foreign_count = max(0, self.shape.runs_count - count)
         size = whole.size // 2 // count
         for number, identity in enumerate(self._identities):
             start = whole.start + number * size
             self._numbers[identity.name] = number
             self._epochs[identity.name] = 1
             yield Run(start, start + size, Token(0, 1), identity, identity)
-        gone = [Peer(f"gone-{number:04}", _incarnation(number)) for number in range(FOREIGN_OWNERS)]
-        for number in range(foreign):
+        former_members = [Peer(f"gone-{number:04}", _incarnation(number)) for number in range(FOREIGN_OWNERS)]
+        for number in range(foreign_count):
             start = whole.start + whole.size // 2 + number * FOREIGN_RUN_ADDRESSES
-            owner = gone[number % FOREIGN_OWNERS]
+            owner = former_members[number % FOREIGN_OWNERS]
             yield Run(
                 start, start + FOREIGN_RUN_ADDRESSES, Token(0, 1 + number // FOREIGN_OWNERS), owner, owner
             )
@@ -290,9 +290,7 @@ class Fleet:
         return True
 
     def reseed(self, seed: str) -> None:
-        """
-        Reseeds the network's random number generator, so that copies of this cluster behave differently.
-        """
+        """Reseeds the network's random number generator, so that copies of the cluster diverge."""
         self._rng.seed(seed)
 
     def runs(self, host: Host) -> tuple[Run, ...]:
@@ -322,8 +320,8 @@ class Fleet:
         self._epochs[name] += 1
         # Each node has its own small range for these changes, counted from the end of the pool.
         start = self._stop - (1 + self._numbers[name]) * FOREIGN_RUN_ADDRESSES
-        gone = Peer(f"late-{name}", 1)
-        run = Run(start, start + FOREIGN_RUN_ADDRESSES, Token(0, self._epochs[name]), gone, gone)
+        owner = Peer(f"late-{name}", 1)
+        run = Run(start, start + FOREIGN_RUN_ADDRESSES, Token(0, self._epochs[name]), owner, owner)
         sender = next(other for other in self.hosts.values() if other is not host)
         endpoint = sender.settings.endpoint
         host.deliver(self.packet(sender.life, endpoint, (Ownership(self.ring, (run,)),)), endpoint)

@@ -141,8 +141,8 @@ def _plan(fleet: Fleet, directory: Path) -> DaemonPlan:
 def _raised_file_limit(fleet: Fleet) -> Iterator[None]:
     """Temporarily raises the limit on open files, so that every node can open its sockets."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = 256 + FILES_PER_NODE * len(fleet.hosts)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, wanted), hard), hard))
+    needed_files = 256 + FILES_PER_NODE * len(fleet.hosts)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, needed_files), hard), hard))
     try:
         yield
     finally:

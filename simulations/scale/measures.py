@@ -20,7 +20,7 @@ from simulations.scale.fleet import Fleet, Shape
 SIZES = (10, 100, 1000, 5000)
 """The default cluster sizes."""
 
-Run: TypeAlias = Callable[..., Readings]
+RunFunction: TypeAlias = Callable[..., Readings]
 """
 A function that performs one run.
 
@@ -38,7 +38,7 @@ class Measurement:
     """
 
     name: str
-    run: Run
+    run: RunFunction
     seeds: Mapping[int, int]
     """The number of runs, keyed by cluster size."""
     policy: str = "ours"
@@ -87,7 +87,7 @@ LOSSES = {"0": 0.0, "5": 0.05, "25": 0.25}
 _HOUR_S = 3600.0
 
 
-def _all() -> tuple[Measurement, ...]:
+def _build_measurements() -> tuple[Measurement, ...]:
     default_seeds = {0: 5, 1000: 2, 5000: 1}
     weaveipam = [
         *(
@@ -149,5 +149,5 @@ def _all() -> tuple[Measurement, ...]:
     return (*weaveipam, *memberlist, joining, mass_join, real)
 
 
-ALL: Mapping[str, Measurement] = {measurement.name: measurement for measurement in _all()}
+ALL: Mapping[str, Measurement] = {measurement.name: measurement for measurement in _build_measurements()}
 """All measurements by name. Those with the same cluster shape are adjacent, so that it is built only once."""

@@ -58,7 +58,7 @@ class _DeathTracker:
         else:
             believers.discard(host.name)
 
-    def of(self, name: str) -> Collection[str]:
+    def believers_of(self, name: str) -> Collection[str]:
         """Returns the nodes that currently consider the member dead."""
         return self.believers.get(name, ())
 
@@ -100,19 +100,19 @@ def crash(fleet: Fleet, rng: Random) -> Readings:
     fleet.run(rng.random())
     host.lose_power()
     began = fleet.now
-    first = fleet.run_until(lambda: bool(deaths.of(host.name)), DEATH_WITHIN_S)
+    is_detected = fleet.run_until(lambda: bool(deaths.believers_of(host.name)), DEATH_WITHIN_S)
     first_s = fleet.now - began
-    known = fleet.run_until(lambda: len(deaths.of(host.name)) == others, DEATH_WITHIN_S)
-    known_s = fleet.now - began
-    false_deaths = deaths.declared_count - len(deaths.of(host.name))
+    is_known_to_all = fleet.run_until(lambda: len(deaths.believers_of(host.name)) == others, DEATH_WITHIN_S)
+    known_to_all_s = fleet.now - began
+    false_deaths = deaths.declared_count - len(deaths.believers_of(host.name))
     host.start()
     began = fleet.now
     has_returned = fleet.run_until(
-        lambda: not deaths.of(host.name) and _sees_all(fleet, host), RETURN_WITHIN_S
+        lambda: not deaths.believers_of(host.name) and _sees_all(fleet, host), RETURN_WITHIN_S
     )
     return {
-        "first_s": first_s if first else None,
-        "dead_to_all_s": known_s if known else None,
+        "first_s": first_s if is_detected else None,
+        "dead_to_all_s": known_to_all_s if is_known_to_all else None,
         "false_deaths": float(false_deaths),
         "alive_to_all_s": fleet.now - began if has_returned else None,
     }
@@ -134,7 +134,9 @@ def slowed(fleet: Fleet, rng: Random, seconds: float) -> Readings:
     deaths = _DeathTracker(fleet)
     hosts = list(fleet.hosts.values())
     for host in rng.sample(hosts, ceil(SLOW_NODE_SHARE * len(hosts))):
-        host.delayed = lambda: rng.uniform(*DELAY_RANGE_S) if rng.random() < DELAYED_PACKET_SHARE else 0.0
+        host.next_delay_s = lambda: (
+            rng.uniform(*DELAY_RANGE_S) if rng.random() < DELAYED_PACKET_SHARE else 0.0
+        )
     return _false_deaths(fleet, deaths, seconds)
 
 
@@ -156,12 +158,12 @@ def _false_deaths(fleet: Fleet, deaths: _DeathTracker, seconds: float) -> Readin
 def mass_restart(fleet: Fleet, rng: Random) -> Readings:
     """Power-cycles 90 % of the nodes, and measures the time until every node sees all others again."""
     hosts = list(fleet.hosts.values())
-    chosen = rng.sample(hosts, ceil(MASS_FAILURE_SHARE * len(hosts)))
-    for host in chosen:
+    victims = rng.sample(hosts, ceil(MASS_FAILURE_SHARE * len(hosts)))
+    for host in victims:
         host.lose_power()
     fleet.run(DOWNTIME_S)
     before, began = fleet.network.total.copy(), fleet.now
-    for host in chosen:
+    for host in victims:
         fleet.timeline.after(rng.uniform(0.0, START_SPREAD_S), host.start)
     fleet.run(START_SPREAD_S)
     unchecked = iter(hosts)

@@ -6,7 +6,7 @@ from random import Random
 
 from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
-from simulations.scale.removals import once_all
+from simulations.scale.removals import once_all_satisfy
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
@@ -23,7 +23,9 @@ def new_pool(fleet: Fleet, rng: Random) -> Readings:
     pool = parse_pool({"name": "new", "ranges": ["172.16.0.0/12"]})
     grants = _count_grants(fleet)
     rng.choice(hosts).ask(1, ChangePool(pool.name, None, pool), lambda _result: None)
-    serves_s = fleet.now - began if fleet.run_until(once_all(hosts, _can_allocate), WITHIN_S, 0.05) else None
+    serves_s = (
+        fleet.now - began if fleet.run_until(once_all_satisfy(hosts, _can_allocate), WITHIN_S, 0.05) else None
+    )
     fleet.run(AFTER_S)
     return {"serves_s": serves_s, "grants": float(_count_grants(fleet) - grants)}
 

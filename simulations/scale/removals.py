@@ -44,9 +44,9 @@ class _Command:
 
     def _on_response(self, result: RequestResult | None) -> None:
         assert result is not None
-        view = result.response
-        assert isinstance(view, DecisionProgress), view
-        self.done = {peer.name for peer in view.removed}.issuperset(self._request.names)
+        progress = result.response
+        assert isinstance(progress, DecisionProgress), progress
+        self.done = {peer.name for peer in progress.removed}.issuperset(self._request.names)
         if not self.done:
             self._fleet.timeline.after(POLL_S, self.ask)
 
@@ -55,8 +55,10 @@ def reclaim(fleet: Fleet, rng: Random) -> Readings:
     """Crashes one node, and measures its removal until the survivors have taken over its addresses."""
     (victim,) = _power_off(fleet, rng, 1)
     others = len(fleet.hosts) - 1
-    dead = once_all(fleet.running(), lambda host: host.gossip.members.alive_count == others - 1)
-    assert fleet.run_until(dead, DEATH_WITHIN_S, 0.1)
+    all_have_noticed = once_all_satisfy(
+        fleet.running(), lambda host: host.gossip.members.alive_count == others - 1
+    )
+    assert fleet.run_until(all_have_noticed, DEATH_WITHIN_S, 0.1)
     return _measure_removal(fleet, rng, [victim])
 
 
@@ -84,9 +86,11 @@ def _measure_removal(fleet: Fleet, rng: Random, names: Sequence[str]) -> Reading
     command.ask()
     done = fleet.run_until(lambda: command.done, REMOVED_WITHIN_S)
     done_s = fleet.now - began
-    decisions = _decision_progress(proposer).number
-    known = fleet.run_until(
-        once_all(survivors, lambda host: _decision_progress(host).number == decisions), REMOVED_WITHIN_S, 0.05
+    decision_number = _decision_progress(proposer).number
+    all_know_decision = fleet.run_until(
+        once_all_satisfy(survivors, lambda host: _decision_progress(host).number == decision_number),
+        REMOVED_WITHIN_S,
+        0.05,
     )
     owners = {run.owner.name for run in fleet.runs(proposer)}
     converged = fleet.run_until(
@@ -99,7 +103,9 @@ def _measure_removal(fleet: Fleet, rng: Random, names: Sequence[str]) -> Reading
     ]
     return {
         "removed_s": done_s if done else None,
-        "usable_s": usable_s if done and known and converged and owners.isdisjoint(names) else None,
+        "usable_s": usable_s
+        if done and all_know_decision and converged and owners.isdisjoint(names)
+        else None,
         "ballots": float(proposer.ballots),
         "packets": sum(traffic.packets for traffic in sent) / len(survivors),
         "packets_max": float(max(traffic.packets for traffic in sent)),
@@ -109,16 +115,16 @@ def _measure_removal(fleet: Fleet, rng: Random, names: Sequence[str]) -> Reading
     }
 
 
-def once_all(hosts: Sequence[Host], holds: Callable[[Host], bool]) -> Callable[[], bool]:
+def once_all_satisfy(hosts: Sequence[Host], condition: Callable[[Host], bool]) -> Callable[[], bool]:
     """
-    Returns a predicate that becomes true once every host has satisfied `holds` at some point.
+    Returns a predicate that becomes true once every host has satisfied `condition` at some point.
 
     A host that has satisfied the condition is not checked again.
     """
     pending = list(hosts)
 
     def done() -> bool:
-        while pending and holds(pending[-1]):
+        while pending and condition(pending[-1]):
             pending.pop()
         return not pending
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.config.pool_change_order import in_order
+from weaveipam.config.pool_change_order import order_changes
 from weaveipam.config.pool_merge import merge_pool
 from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
@@ -50,7 +50,7 @@ def work(count: int) -> dict[str, Callable[[], object]]:
         "print": lambda: pool_table(pool),
         "change": lambda: apply_patch(pool, {"vlan": 7}),
         "reload": lambda: merge_pool(pool, {**said, "gateway": "none"}, [said]),
-        "order": lambda: in_order({pool.name: pool for pool in before}, after),
+        "order": lambda: order_changes({pool.name: pool for pool in before}, after),
     }
 
 

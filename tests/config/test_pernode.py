@@ -9,7 +9,7 @@ import pytest
 from ring.address import Family
 from weaveipam.config.blocks import read_per_node
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.range_drafts import draft_of
+from weaveipam.config.range_drafts import parse_draft
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NodeBlock
 
@@ -20,7 +20,7 @@ def read(said: Any, *ranges: str) -> tuple[tuple[NodeBlock, ...], list[str]]:
     """The blocks of a pool with these ranges, and the problems."""
     problems: list[str] = []
     table = Table({"per_node": said}, ("per_node",), problems)
-    return read_per_node(table, [draft_of(part, None, None).to_pool_range() for part in ranges]), problems
+    return read_per_node(table, [parse_draft(part, None, None).to_pool_range() for part in ranges]), problems
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.config.pool_change_order import in_order
+from weaveipam.config.pool_change_order import order_changes
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool
 
@@ -33,15 +33,15 @@ def test_a_possible_order_is_found(
     blocks = [f"10.0.{number}.0/24" for number in range(8)]
     held = {f"p{at}": pool(f"p{at}", blocks[number]) for at, number in enumerate(before[:held_count])}
     wanted = [pool(f"p{at}", blocks[number]) for at, number in enumerate(after[:wanted_count])]
-    steps = in_order(held, wanted)
+    steps = order_changes(held, wanted)
 
     assert sorted(item.name for item in wanted) == sorted(step.wanted.name for step in steps)
     now = dict(held)
     for step in steps:
         assert held.get(step.wanted.name) == step.base
         in_the_way = overlapping(step.wanted, list(now.values()))
-        if in_the_way or step.taken_by:
-            assert step.taken_by in in_the_way
+        if in_the_way or step.blocked_by:
+            assert step.blocked_by in in_the_way
         else:
             now[step.wanted.name] = step.wanted
 
@@ -51,6 +51,8 @@ def test_nested_pools_may_share_addresses() -> None:
     held = {"top": pool("top", "10.0.0.0/16", kind="aggregate")}
 
     assert ["", "top"] == [
-        step.taken_by
-        for step in in_order(held, [pool("net", "10.0.1.0/24", kind="network"), pool("p", "10.0.2.0/24")])
+        step.blocked_by
+        for step in order_changes(
+            held, [pool("net", "10.0.1.0/24", kind="network"), pool("p", "10.0.2.0/24")]
+        )
     ]

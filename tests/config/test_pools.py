@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from ring.address import Family, Range, format_range, parse_address, parse_range, subtract
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool, parse_pools
-from weaveipam.config.range_drafts import draft_of
+from weaveipam.config.range_drafts import parse_draft
 from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX
 from weaveipam.core.protocol.values import Attributes, Pool, Route
 
@@ -53,7 +53,7 @@ def test_only_a_cidr_sets_addresses_aside(text: str, length: int, aside: list[st
 
     Small CIDRs and other ranges exclude none.
     """
-    found = draft_of(text, None, None).to_pool_range()
+    found = parse_draft(text, None, None).to_pool_range()
 
     assert parse_range(text) == (found.family, found.range)
     assert length == found.prefix_length
@@ -353,7 +353,7 @@ def test_a_cidr_excludes_at_most_its_ends(cidr: tuple[Family, int, int]) -> None
     family, length, start = cidr
     whole = Range(start, start + (1 << (family.bits - length)))
 
-    found = draft_of(
+    found = parse_draft(
         format_range(family, whole) if whole.size > 1 else f"{format_range(family, whole)}/32", None, None
     ).to_pool_range()
 

@@ -24,9 +24,9 @@ A separate marker file would not work, because it stays in place when pip overwr
 
 def main() -> None:
     """Runs the `weaveipam` command, and exits with one of the statuses in docs/reference/cli.md."""
-    foreign = foreign_package(Path(__file__).parents[2])
-    if foreign is not None:
-        sys.exit(foreign)
+    error = foreign_package(Path(__file__).parents[2])
+    if error is not None:
+        sys.exit(error)
     from weaveipam.cli.program import program  # noqa: PLC0415 - must follow the check
 
     if isinstance(sys.stdout, io.TextIOWrapper):
@@ -47,11 +47,11 @@ def foreign_package(home: Path) -> str | None:
     """
     for name in CLASHING_PACKAGES:
         spec = importlib.util.find_spec(name)
-        found = Path(spec.origin) if spec is not None and spec.origin is not None else None
-        if found == home / name / "__init__.py" and MARKER in found.read_bytes():
+        origin = Path(spec.origin) if spec is not None and spec.origin is not None else None
+        if origin == home / name / "__init__.py" and MARKER in origin.read_bytes():
             continue
         return (
-            f"weaveipam: the Python package {name!r} at {found} belongs to another project. "
+            f"weaveipam: the Python package {name!r} at {origin} belongs to another project. "
             "Install weaveipam in an environment of its own"
         )
     return None

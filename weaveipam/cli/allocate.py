@@ -122,8 +122,8 @@ def allocate(*, pools: tuple[str, ...], family: str | None, **options: Any) -> N
 
     The command is idempotent: if the key already has an allocation, it prints the same addresses.
     """
-    wanted = int(family) if family in {"4", "6"} else family
-    _allocate({**options, "pools": list(pools) or None, "family": wanted})
+    api_family = int(family) if family in {"4", "6"} else family
+    _allocate({**options, "pools": list(pools) or None, "family": api_family})
 
 
 @common(
@@ -244,16 +244,16 @@ def _report_holders(key: str | None, address: str | None, network: str | None) -
         document = ask_cluster("GET", path, network=network)
     except (Refused, Unreachable):
         return  # no pool contains the address, or the daemon cannot query the cluster right now
-    for found in document["found"]:
-        if key not in {None, found["key"], user_of(found)}:
+    for allocation in document["found"]:
+        if key not in {None, allocation["key"], user_of(allocation)}:
             continue  # the key looks like an address, and that address belongs to a different key
         # Suggest the key that was found, because a pod has a separate key for each interface.
-        subject_options = ["--address", subject] if key is None else ["--key", found["key"]]
-        location_options = ["--node", found["node"]]
-        if network is not None or found["network"] != DEFAULT_NETWORK:
-            location_options += ["--network", found["network"]]
+        subject_options = ["--address", subject] if key is None else ["--key", allocation["key"]]
+        location_options = ["--node", allocation["node"]]
+        if network is not None or allocation["network"] != DEFAULT_NETWORK:
+            location_options += ["--network", allocation["network"]]
         command = shlex.join(["weaveipam", "release", *subject_options, *location_options])
-        note(f"{found['node']} has {subject}. To release it there: {command}")
+        note(f"{allocation['node']} has {subject}. To release it there: {command}")
 
 
 def _allocate(body: dict[str, Any]) -> None:

@@ -64,12 +64,14 @@ def allocations(*, pool: str | None, namespace: str | None, node: str | None, ev
         raise click.UsageError("use either --all or --node")
     if everywhere or node is not None:
         path = path_of("v1", "cluster", "allocations")
-        found = ask_cluster("GET", path, pool=pool, namespace=namespace, node=node)["allocations"]
+        entries = ask_cluster("GET", path, pool=pool, namespace=namespace, node=node)["allocations"]
     else:
-        found = ask("GET", "/v1/allocations" + query_of(pool=pool))
+        entries = ask("GET", "/v1/allocations" + query_of(pool=pool))
         if namespace is not None:
-            found = [allocation for allocation in found if allocation["labels"].get("namespace") == namespace]
-    emit(found, Table(LIST_COLUMNS, list(allocation_rows(found))))
+            entries = [
+                allocation for allocation in entries if allocation["labels"].get("namespace") == namespace
+            ]
+    emit(entries, Table(LIST_COLUMNS, list(allocation_rows(entries))))
 
 
 @common(

@@ -64,8 +64,6 @@ def short_names(names: Sequence[str]) -> str:
 
 
 def short_time(seconds: float) -> str:
-    """
-    Formats a duration such as `90s`, `15m` or `12d`, in the largest unit that gives a number of at least 2.
-    """
+    """Formats a duration such as `90s`, `15m` or `12d`, in the largest unit that gives at least 2."""
     unit = next((unit for unit in "dhm" if seconds >= 2 * SECONDS[unit]), "s")
     return f"{int(seconds // SECONDS[unit])}{unit}"

@@ -124,8 +124,8 @@ def parse_duration(text: str) -> int:
     Raises:
         click.BadParameter: the text is not a duration of at least one second.
     """
-    found = re.fullmatch(r"([0-9]{1,9})([smhd]?)", text)
-    seconds = int(found[1]) * SECONDS[found[2]] if found else 0
+    match = re.fullmatch(r"([0-9]{1,9})([smhd]?)", text)
+    seconds = int(match[1]) * SECONDS[match[2]] if match else 0
     if seconds < 1:
         raise click.BadParameter(f"{text!r} is not a duration. Use a value such as 90s, 15m, 1h or 2d.")
     return seconds

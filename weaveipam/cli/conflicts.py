@@ -78,9 +78,7 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
 
 
 def _display_range(conflict: Mapping[str, Any]) -> str:
-    """
-    Returns the range of a conflict for display, or "a name" if the range is one of the internal addresses.
-    """
+    """Returns the range of a conflict for display. An internal address is shown as "a name"."""
     # Sticky names and cluster-wide keys are hashed to hidden addresses (see `weaveipam.client.names`).
     return "a name" if are_name_addresses([conflict["range"]]) else str(conflict["range"])
 

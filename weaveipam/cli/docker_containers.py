@@ -29,10 +29,12 @@ async def running_containers(run: Path) -> list[str] | None:
     try:
         async with aclosing(Engine(run / "docker.sock", run / "docker.pid")) as engine:
             await asyncio.wait_for(engine.connect(), TIMEOUT_S)
-            own = [network for network in await engine.networks() if network.ipam_driver == "weaveipam"]
+            our_networks = [
+                network for network in await engine.networks() if network.ipam_driver == "weaveipam"
+            ]
     except (EngineError, TimeoutError):
         return None
-    return sorted({name for network in own for name in network.endpoints.values()})
+    return sorted({name for network in our_networks for name in network.endpoints.values()})
 
 
 def stored_containers(store: Path) -> list[str]:
@@ -50,5 +52,7 @@ def stored_containers(store: Path) -> list[str]:
         return []
     with closing(opened.store):
         allocations = [record.allocation for record in opened.records if isinstance(record, Leased)]
-    found = [dict(allocation.labels) for allocation in allocations if allocation.key.startswith(PREFIX)]
-    return sorted({labels.get(CONTAINER_LABEL, labels[MAC_LABEL]) for labels in found if MAC_LABEL in labels})
+    label_sets = [dict(allocation.labels) for allocation in allocations if allocation.key.startswith(PREFIX)]
+    return sorted(
+        {labels.get(CONTAINER_LABEL, labels[MAC_LABEL]) for labels in label_sets if MAC_LABEL in labels}
+    )

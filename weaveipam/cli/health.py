@@ -30,7 +30,7 @@ def show_status(document: Mapping[str, Any]) -> None:
         emit(document, facts={"name": document["name"]})
         return
     verdict, counts = _assess(document)
-    members = _members()
+    members = _read_members()
     facts = {
         "status": verdict,
         "node": f"{document['name']} ({document['state']}), version {document['version']}",
@@ -66,18 +66,20 @@ def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
     query = "" if reads_bundle() else f"?wait={WAIT_S}&cached=true"
     try:
         counts = ask("GET", f"/v1/cluster/pools?wait={WAIT_S}")["pools"]
-        checked = ask("GET", f"/v1/cluster/check{query}")
+        cluster_check = ask("GET", f"/v1/cluster/check{query}")
     except Failure as failure:
         return f"UNKNOWN: cannot check the cluster: {failure.message}", []
     definitions = [pool["definition"] for pool in status["pools"]]
-    problems = drop_redundant(with_full_pools(member_problems(checked, status["name"]), counts, definitions))
+    problems = drop_redundant(
+        with_full_pools(member_problems(cluster_check, status["name"]), counts, definitions)
+    )
     if not problems:
         return "OK", counts
     kinds = short_names(list(dict.fromkeys(problem["kind"] for problem in problems)))
     return f"DEGRADED ({kinds}); run weaveipam check --all", counts
 
 
-def _members() -> list[dict[str, Any]]:
+def _read_members() -> list[dict[str, Any]]:
     """Returns the members, or an empty list if the client's token is not allowed to list them."""
     try:
         return list(ask("GET", "/v1/members"))

@@ -63,7 +63,7 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     if release and namespace is None and older_than is None:
         raise click.UsageError("--release requires a filter: add --namespace or --older-than")
     listing = ask_cluster("GET", "/v1/cluster/allocations", range=NAMED_RANGE)
-    found = [
+    names = [
         {**entry, "age_seconds": _age_s(entry)}
         for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])
         if entry["key"].startswith(f"{IDLE_NAME_PREFIX}{namespace}/" if namespace else IDLE_NAME_PREFIX)
@@ -71,15 +71,15 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
         if not entry["key"].startswith(IDLE_NAME_PREFIX + CLAIM)
     ]
     if older_than:
-        found = _older_than(found, older_than)
+        names = _older_than(names, older_than)
     silent = {member["name"]: member for member in listing["unanswered"] if not member.get("earlier")}
     if release:
-        found = list(_release_names(found, silent))
+        names = list(_release_names(names, silent))
     rows = [
         {**row, "age": None if row["age_seconds"] is None else short_time(row["age_seconds"])}
-        for row in allocation_rows(found)
+        for row in allocation_rows(names)
     ]
-    emit(found, Table(COLUMNS, rows), facts={"released": len(found)} if release else None)
+    emit(names, Table(COLUMNS, rows), facts={"released": len(names)} if release else None)
     if release and silent:
         raise Failure(
             f"the names on {names_of([*silent.values()])} were not released. Repeat the command later"

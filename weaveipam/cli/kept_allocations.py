@@ -52,12 +52,18 @@ def release_kept(names: Sequence[str]) -> None:
     """
     for name in names:
         listing = _require_complete(ask("GET", ALLOCATIONS + query_of(label=f"{KEPT_FROM_LABEL}={name}")))
-        kept = [found for found in listing["allocations"] if MANAGED_BY_LABEL not in found["labels"]]
-        for done, found in enumerate(kept, 1):
-            path = path_of("v1", "cluster", "allocations", found["key"])
-            _require_complete(ask("DELETE", path + query_of(network=found["network"], node=found["node"])))
-            if done % PROGRESS_EVERY == 0:
-                print_progress(f"weaveipam: released {done:,} of {len(kept):,}", "")
+        kept = [
+            allocation
+            for allocation in listing["allocations"]
+            if MANAGED_BY_LABEL not in allocation["labels"]
+        ]
+        for count, allocation in enumerate(kept, 1):
+            path = path_of("v1", "cluster", "allocations", allocation["key"])
+            _require_complete(
+                ask("DELETE", path + query_of(network=allocation["network"], node=allocation["node"]))
+            )
+            if count % PROGRESS_EVERY == 0:
+                print_progress(f"weaveipam: released {count:,} of {len(kept):,}", "")
         note(f"released {_describe(len(kept))} of {name}")
 
 

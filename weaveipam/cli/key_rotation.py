@@ -60,14 +60,14 @@ async def _rotate(timeout_s: float) -> None:
             f"sending with key {new.id}": KeyRing((new, old)),
             f"no longer accepting {old.id}": KeyRing((new,)),
         }
-        for number, (what, ring) in enumerate(steps.items(), 1):
+        for number, (description, ring) in enumerate(steps.items(), 1):
             # Compare the keys instead of the Secret's version, because the version also changes when a member
             # confirms a proposed key.
             if ((await secret.read()).ring or UNSEALED) != before:
                 raise ConflictError(secret.name)
             await secret.write(SecretContent(ring))
             before = ring
-            print(f"step {number} of {len(steps)}: {what}", file=sys.stderr)
+            print(f"step {number} of {len(steps)}: {description}", file=sys.stderr)
             await wait_for_members(ring, timeout_s)
 
 
@@ -81,12 +81,14 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
     clock = asyncio.get_running_loop().time
     deadline, last_message = clock() + timeout_s, ""
     while True:
-        checked = ask("GET", "/v1/cluster/check?cached=true")
-        lagging = _lagging_members(checked, ring)
+        cluster_check = ask("GET", "/v1/cluster/check?cached=true")
+        lagging = _lagging_members(cluster_check, ring)
         if not lagging:
             return
         dead = [
-            member for member in checked["unanswered"] if member["name"] in lagging and member.get("advice")
+            member
+            for member in cluster_check["unanswered"]
+            if member["name"] in lagging and member.get("advice")
         ]
         if dead:
             explanation = (
@@ -106,11 +108,11 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
         await asyncio.sleep(PAUSE_S)
 
 
-def _lagging_members(checked: Mapping[str, Any], ring: KeyRing) -> list[str]:
+def _lagging_members(cluster_check: Mapping[str, Any], ring: KeyRing) -> list[str]:
     """Returns the names of the members that are not known to have `ring`, given a cluster check."""
     ids = [key.id for key in ring.keys]
-    has_ring = {member["name"]: member["keys"] == ids for member in checked["members"]}
+    has_ring = {member["name"]: member["keys"] == ids for member in cluster_check["members"]}
     # Compare by name, because the earlier identity of a daemon that has lost its disk never responds.
-    listed = (*checked["members"], *checked["unanswered"])
-    names = {member["name"] for member in listed if not member.get("closed")}
+    members = (*cluster_check["members"], *cluster_check["unanswered"])
+    names = {member["name"] for member in members if not member.get("closed")}
     return sorted(name for name in names if not has_ring.get(name))

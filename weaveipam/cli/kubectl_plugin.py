@@ -160,30 +160,30 @@ def parse(arguments: list[str]) -> Invocation:
     Raises:
         PluginError: an option lacks its value.
     """
-    found, rest = Invocation(), iter(arguments)
+    invocation, rest = Invocation(), iter(arguments)
     for argument in rest:
         name, value = _split_option(argument)
-        command = next(iter(found.words), None)
+        command = next(iter(invocation.words), None)
         is_for_command = command in COMMANDS_WITH_OPTION.get(name, ())
         if name in KUBECTL_SWITCHES:
-            found.kubectl_options.append(argument)
+            invocation.kubectl_options.append(argument)
         elif (name in KUBECTL_OPTIONS or name == "--node") and not is_for_command:
             if value is None:
                 value = next(rest, "")
             if not value:
                 raise PluginError(f"{argument.rstrip('=')} needs a value", EXIT_USAGE)
-            found.set_option(name, value)
+            invocation.set_option(name, value)
         elif argument in OPTIONS_WITH_VALUE:
-            found.arguments += [argument, next(rest, "")]
+            invocation.arguments += [argument, next(rest, "")]
         elif argument == "--":
-            start = len(found.arguments) + 1
-            found.arguments += [argument, *rest]
-            found.positions += range(start, len(found.arguments))
+            start = len(invocation.arguments) + 1
+            invocation.arguments += [argument, *rest]
+            invocation.positions += range(start, len(invocation.arguments))
         else:
             if argument == "-" or not argument.startswith("-"):
-                found.positions.append(len(found.arguments))
-            found.arguments.append(argument)
-    return found
+                invocation.positions.append(len(invocation.arguments))
+            invocation.arguments.append(argument)
+    return invocation
 
 
 def _split_option(argument: str) -> tuple[str, str | None]:
@@ -195,7 +195,7 @@ def _split_option(argument: str) -> tuple[str, str | None]:
     return name, value if equals else None
 
 
-def choose_pod(call: Invocation) -> Pod:
+def choose_pod(invocation: Invocation) -> Pod:
     """
     Returns the pod on the node in `--node`, or else the first ready pod that responds.
 
@@ -204,32 +204,32 @@ def choose_pod(call: Invocation) -> Pod:
     Raises:
         PluginError: the pods cannot be listed, or none is running.
     """
-    pods = _running_pods(call)
+    pods = _running_pods(invocation)
     if not pods:
-        where = f" on node {call.node}" if call.node else ""
+        where = f" on node {invocation.node}" if invocation.node else ""
         raise PluginError(
-            f"no weaveipam daemon is running{where} in namespace {call.namespace}. To list the pods: "
-            f"kubectl -n {call.namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
+            f"no weaveipam daemon is running{where} in namespace {invocation.namespace}. To list the pods: "
+            f"kubectl -n {invocation.namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
             EXIT_UNREACHABLE,
         )
     ready = [pod for pod in pods if pod.is_ready]
     *probed, last = (ready or pods)[: PROBES_MAX + 1]
     # Kubernetes shows a pod as ready for up to a minute after its node has lost power.
-    chosen = next((pod for pod in probed if _responds(call, pod)), last)
-    if not ready and not call.node:
+    chosen = next((pod for pod in probed if _responds(invocation, pod)), last)
+    if not ready and not invocation.node:
         _note(f"no daemon pod is ready, so this runs on {chosen.node}")
     return chosen
 
 
-def _running_pods(call: Invocation) -> list[Pod]:
+def _running_pods(invocation: Invocation) -> list[Pod]:
     """Returns the running daemon pods, sorted by node so that consecutive commands reach the same daemon."""
-    command = call.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
-    if call.node:
-        command.append(f"--field-selector=spec.nodeName={call.node}")
-    listed = _capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
-    if listed.returncode != 0:
+    command = invocation.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
+    if invocation.node:
+        command.append(f"--field-selector=spec.nodeName={invocation.node}")
+    result = _capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
+    if result.returncode != 0:
         raise PluginError("kubectl cannot list the daemon pods", EXIT_UNREACHABLE)
-    rows = [line.split(",") for line in listed.stdout.decode().splitlines()]
+    rows = [line.split(",") for line in result.stdout.decode().splitlines()]
     return sorted(
         Pod(node, name, ready == "True" and not deleted)
         for node, name, deleted, ready, started in rows
@@ -237,9 +237,9 @@ def _running_pods(call: Invocation) -> list[Pod]:
     )
 
 
-def _responds(call: Invocation, pod: Pod) -> bool:
+def _responds(invocation: Invocation, pod: Pod) -> bool:
     with suppress(subprocess.TimeoutExpired):
-        if _capture(call.in_pod(pod.name, "true"), PROBE_TIMEOUT_S, subprocess.DEVNULL).returncode == 0:
+        if _capture(invocation.in_pod(pod.name, "true"), PROBE_TIMEOUT_S, subprocess.DEVNULL).returncode == 0:
             return True
     _note(f"cannot run commands on {pod.node}; trying the next node")
     return False
@@ -259,36 +259,36 @@ def _capture(
     )
 
 
-def run(call: Invocation) -> int:
+def run(invocation: Invocation) -> int:
     """
     Runs the user's command in a daemon pod, and returns its exit status.
 
     For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
     OSError.
     """
-    words, pod = call.words, choose_pod(call)
-    command = [*PROGRAM, *call.arguments]
+    words, pod = invocation.words, choose_pod(invocation)
+    command = [*PROGRAM, *invocation.arguments]
     if words == ["help"]:
         command = [*PROGRAM, "--help"]
-    elif {"-h", "--help"} & {*call.arguments}:
+    elif {"-h", "--help"} & {*invocation.arguments}:
         pass
     elif words == ["ui"]:
-        return _open_ui(call, pod)
+        return _open_ui(invocation, pod)
     elif words == ["support-bundle"]:
         name = f"weaveipam-{pod.node}-{time.strftime('%Y-%m-%dT%H%M%SZ', time.gmtime())}.tar.gz"
-        return _download(call.in_pod(pod.name, *command, "-"), Path(name))
+        return _download(invocation.in_pod(pod.name, *command, "-"), Path(name))
     elif words[:-1] == ["backup", "restore"] and words[-1] != "-":
         with Path(words[-1]).open("rb") as file:
             os.dup2(file.fileno(), 0)
-        command = call.with_stream(-1)
+        command = invocation.with_stream(-1)
     elif _writes_file(words):
-        download = call.in_pod(pod.name, *call.with_stream(-1))
+        download = invocation.in_pod(pod.name, *invocation.with_stream(-1))
         return _download(download, Path(words[-1]), is_backup=words[0] == "backup")
     flags: tuple[str, ...] = ("--stdin",)
     if os.isatty(0) and "-" not in command:
         # A terminal would alter redirected output, and a pager needs the keyboard.
         flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
-    return os.execvp("kubectl", call.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
+    return os.execvp("kubectl", invocation.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
 
 
 def _writes_file(words: list[str]) -> bool:
@@ -335,21 +335,21 @@ def _cluster_of(backup: bytes) -> str | None:
         return None
 
 
-def _open_ui(call: Invocation, pod: Pod) -> int:
+def _open_ui(invocation: Invocation, pod: Pod) -> int:
     """Runs `weaveipam ui` in the pod, and forwards a local port to it until the user interrupts."""
-    options = re.fullmatch(r"ui(?: --port[ =](\d+))?", " ".join(call.arguments))
+    options = re.fullmatch(r"ui(?: --port[ =](\d+))?", " ".join(invocation.arguments))
     if options is None:
         raise PluginError("the only option of ui is --port N", EXIT_USAGE)
-    with _spawn(call.in_pod(pod.name, "sh", "-c", _UI_SCRIPT, flags=("--stdin",))) as server:
-        served = re.match(r"http://127\.0\.0\.1:(\d+)(/\S+)", server.readline())
-        if served is None:
+    with _spawn(invocation.in_pod(pod.name, "sh", "-c", _UI_SCRIPT, flags=("--stdin",))) as server:
+        ui_url = re.match(r"http://127\.0\.0\.1:(\d+)(/\S+)", server.readline())
+        if ui_url is None:
             raise PluginError(f"cannot start the web UI on {pod.node}")
-        ports = f"{int(options[1] or 0) or ''}:{served[1]}"
-        with _spawn(call.kubectl("port-forward", "--address=127.0.0.1", pod.name, ports)) as forwarder:
+        ports = f"{int(options[1] or 0) or ''}:{ui_url[1]}"
+        with _spawn(invocation.kubectl("port-forward", "--address=127.0.0.1", pod.name, ports)) as forwarder:
             forwarded = re.search(r"127\.0\.0\.1:\d+", forwarder.readline())
             if forwarded is None:
                 raise PluginError(f"cannot forward a port to {pod.node}")
-            url = f"http://{forwarded[0]}{served[2]}"
+            url = f"http://{forwarded[0]}{ui_url[2]}"
             print(url, flush=True)
             _note("this address works once. Press Ctrl-C to stop")
             # Without a display, a text-mode browser would start and use up the single-use URL.
@@ -379,11 +379,11 @@ def main() -> int:
     """Runs `kubectl-weaveipam`, and returns its exit status."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        call = parse(sys.argv[1:])
-        if call.arguments in ([], ["-h"], ["--help"]):
+        invocation = parse(sys.argv[1:])
+        if invocation.arguments in ([], ["-h"], ["--help"]):
             print(HELP, end="")
             return 0
-        return run(call)
+        return run(invocation)
     except PluginError as error:
         _note(str(error))
         return error.status

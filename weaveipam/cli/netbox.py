@@ -89,7 +89,9 @@ def _show_differences(config: NetBoxConfig) -> bool:
     """Prints the differences between the cluster and NetBox. Returns whether there are any."""
     from weaveipam.cli.output import Table, emit  # noqa: PLC0415 - keeps --help fast
 
-    rows = [found._asdict() for found in _run(config, lambda synchronizer: synchronizer.differences())]
+    rows = [
+        difference._asdict() for difference in _run(config, lambda synchronizer: synchronizer.differences())
+    ]
     tables = [Table(COLUMNS, rows)] if rows else []
     emit({"differences": rows}, *tables, facts={} if rows else {"differences": "none"})
     return bool(rows)

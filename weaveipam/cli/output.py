@@ -115,18 +115,18 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
             print(yaml.safe_dump(document, sort_keys=True, allow_unicode=True), end="")
         case "name":
             _print_names(tables, facts)
-        case shown if shown.startswith(JSONPATH):
+        case format_name if format_name.startswith(JSONPATH):
             from weaveipam.cli.jsonpath_template import fill_template, parse_template  # noqa: PLC0415 - slow to import
 
-            print(fill_template(parse_template(shown.removeprefix(JSONPATH)), document), end="")
-        case shown:
+            print(fill_template(parse_template(format_name.removeprefix(JSONPATH)), document), end="")
+        case format_name:
             _print_facts(facts)
             for index, table in enumerate(tables):
                 if index or facts:
                     print()
                 if table.caption:
                     print(table.caption)
-                _print_table(table, wide=shown == "wide")
+                _print_table(table, wide=format_name == "wide")
 
 
 def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
@@ -136,8 +136,10 @@ def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
         return
     for table in tables[:1]:
         columns = [column.rstrip("+?") for column in table.columns.split()]
-        named = next((column for column in ("name", "key") if column in columns), columns[0])
-        for name in dict.fromkeys(_format_cell(row[named]) for row in table.rows if row.get(named)):
+        name_column = next((column for column in ("name", "key") if column in columns), columns[0])
+        for name in dict.fromkeys(
+            _format_cell(row[name_column]) for row in table.rows if row.get(name_column)
+        ):
             print(name)
 
 

@@ -112,27 +112,31 @@ def remove(
     if survivors is not None:
         body["survivors"] = [name for name in survivors.split(",") if name]
     deadline = time.monotonic() + timeout
-    last = ""
+    last_message = ""
     identities = names
     while True:
         try:
-            view = ask(
+            response = ask(
                 "POST", path_of("v1", "peers", identities[0], "remove"), {"also": [*identities[1:]], **body}
             )
         except Failure as failure:
             # Retry only if the daemon has responded before. It may be restarting, in which case it does not
             # know all member names yet.
-            if not last or time.monotonic() >= deadline:
+            if not last_message or time.monotonic() >= deadline:
                 raise
-            last = print_progress(f"weaveipam: {failure.message}; retrying", last)
+            last_message = print_progress(f"weaveipam: {failure.message}; retrying", last_message)
         else:
-            identities = _identities_of(identities, view["fenced"])
-            if _is_done(view, identities):
-                if _finish(names, view["removed"], deadline):
-                    _handle_durable(view["removed"], release=release_durable, had_survivors=bool(survivors))
+            identities = _identities_of(identities, response["fenced"])
+            if _is_done(response, identities):
+                if _finish(names, response["removed"], deadline):
+                    _handle_durable(
+                        response["removed"], release=release_durable, had_survivors=bool(survivors)
+                    )
                     return
                 identities = names  # a newer identity has just stopped too, so remove it once it is dead
-            last = _report(view, names, identities, last, timed_out=time.monotonic() >= deadline)
+            last_message = _report(
+                response, names, identities, last_message, timed_out=time.monotonic() >= deadline
+            )
         time.sleep(POLL_S)
 
 
@@ -148,23 +152,28 @@ def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_
 
 
 def _report(
-    view: Mapping[str, Any], names: Sequence[str], identities: Sequence[str], last: str, *, timed_out: bool
+    response: Mapping[str, Any],
+    names: Sequence[str],
+    identities: Sequence[str],
+    last_message: str,
+    *,
+    timed_out: bool,
 ) -> str:
     """
-    Prints the progress and the daemon's advice unless the text equals `last`, and returns the text.
+    Prints the progress and the daemon's advice unless the text equals `last_message`, and returns the text.
 
     Raises:
         Failure: `timed_out` is set, which means that the timeout has expired.
     """
-    advice = [view["advice"]] if view.get("advice") else []
-    if _is_closed(view, identities):
-        progress = final = f"{_closed_progress(view, names)}; {CLOSED_MESSAGE}"
+    advice = [response["advice"]] if response.get("advice") else []
+    if _is_decided(response, identities):
+        progress = final = f"{_describe_decided(response, names)}; {CLOSED_MESSAGE}"
     else:
-        progress = _progress(view)
-        final = f"{progress}; {_next_step(view, names)}"
+        progress = _describe_undecided(response)
+        final = f"{progress}; {_next_step(response, names)}"
     if timed_out:
         raise Failure(f"not removed yet: {final}", *advice)
-    return print_progress("\n".join(f"weaveipam: {line}" for line in (progress, *advice)), last)
+    return print_progress("\n".join(f"weaveipam: {line}" for line in (progress, *advice)), last_message)
 
 
 def _confirm(names: Sequence[str]) -> None:
@@ -187,16 +196,19 @@ def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) ->
     return tuple(member for name in names for member in identities.get(name, [name]))
 
 
-def _is_done(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
+def _is_done(response: Mapping[str, Any], identities: Sequence[str]) -> bool:
     """Returns whether all `identities` are removed, and no newer identity of theirs is pending."""
-    pending = _names_and_identities(view["fenced"]).union(view["awaited"])
-    return _names_and_identities(view["removed"]) >= set(identities) and pending.isdisjoint(identities)
+    pending = _names_and_identities(response["fenced"]).union(response["awaited"])
+    return _names_and_identities(response["removed"]) >= set(identities) and pending.isdisjoint(identities)
 
 
-def _is_closed(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
+def _is_decided(response: Mapping[str, Any], identities: Sequence[str]) -> bool:
     """Returns whether the removal of all `identities` is decided, but some addresses are not yet freed."""
-    closed, removed = _names_and_identities(view.get("closed", ())), _names_and_identities(view["removed"])
-    is_newer_awaited = not set(identities).isdisjoint(view["awaited"])
+    closed, removed = (
+        _names_and_identities(response.get("closed", ())),
+        _names_and_identities(response["removed"]),
+    )
+    is_newer_awaited = not set(identities).isdisjoint(response["awaited"])
     return not closed.isdisjoint(identities) and closed | removed >= set(identities) and not is_newer_awaited
 
 
@@ -251,40 +263,40 @@ def _identity(member: Mapping[str, Any]) -> str:
     return f"{member['name']}#{member['incarnation']}"
 
 
-def _next_step(view: Mapping[str, Any], names: Sequence[str]) -> str:
+def _next_step(response: Mapping[str, Any], names: Sequence[str]) -> str:
     """Returns what the user should do about a removal that has not completed in time."""
-    if view.get("needs_survivors"):
+    if response.get("needs_survivors"):
         return "repeat the command with all remaining daemons in --survivors"
     # A pool change can also be waiting for a daemon whose removal has not begun, so an awaited name implies a
     # newer identity only if an earlier one is fenced or removed.
-    has_earlier = _names_and_identities([*view["fenced"], *view["removed"]])
-    newer = ", ".join(name for name in names if name in view["awaited"] and name in has_earlier)
+    has_earlier = _names_and_identities([*response["fenced"], *response["removed"]])
+    newer = ", ".join(name for name in names if name in response["awaited"] and name in has_earlier)
     if newer:
         return f"{newer} has a newer identity, which is not removed. If its host is down, repeat the command"
-    if any("#" in name for name in view["awaited"]):
+    if any("#" in name for name in response["awaited"]):
         return (
             "NAME#NUMBER is an earlier identity, which cannot respond. Once no pod has an address from it, "
             "add it to the command"
         )
-    others = set(view["awaited"]).difference(names)
-    return CONTINUES_MESSAGE if others or view["agreed"] else "repeat the command to continue"
+    others = set(response["awaited"]).difference(names)
+    return CONTINUES_MESSAGE if others or response["agreed"] else "repeat the command to continue"
 
 
-def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:
+def _describe_decided(response: Mapping[str, Any], names: Sequence[str]) -> str:
     """Describes the progress of a removal that is decided, but has not yet freed the addresses."""
     closed = f"the removal of {', '.join(names)} is decided"
-    if not view["awaited"]:
+    if not response["awaited"]:
         return f"{closed}, and the addresses are being freed"
-    return f"{closed}. The addresses will be freed after a response from {', '.join(view['awaited'])}"
+    return f"{closed}. The addresses will be freed after a response from {', '.join(response['awaited'])}"
 
 
-def _progress(view: Mapping[str, Any]) -> str:
+def _describe_undecided(response: Mapping[str, Any]) -> str:
     """Describes the progress of a removal that is not yet decided."""
     parts = []
-    if view["agreed"]:
+    if response["agreed"]:
         parts.append("the removal is agreed")
-    if view["awaited"]:
-        parts.append(f"waiting for {', '.join(view['awaited'])}")
-    if view["detail"]:
-        parts.append(view["detail"])
+    if response["awaited"]:
+        parts.append(f"waiting for {', '.join(response['awaited'])}")
+    if response["detail"]:
+        parts.append(response["detail"])
     return "; ".join(parts) or "waiting for the other members to agree"

@@ -126,11 +126,11 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
     and their options. With --file, the file and the options replace the entire pool definition. You cannot
     remove addresses that are in use.
     """
-    whole = options["file"] is not None
+    is_replacement = options["file"] is not None
     table = table_of_options(name, options) | dict.fromkeys(clear)
-    if len(table) == 1 and not whole:
+    if len(table) == 1 and not is_replacement:
         raise click.UsageError("add an option that changes the pool")
-    _change("PUT" if whole else "PATCH", path_of("v1", "pools", name), timeout, table, drain=drain)
+    _change("PUT" if is_replacement else "PATCH", path_of("v1", "pools", name), timeout, table, drain=drain)
 
 
 @common("weaveipam pool delete blue", "weaveipam pool delete blue --drain --timeout 3600")
@@ -174,12 +174,12 @@ def show(*, name: str) -> None:
     In JSON and YAML output, the "cluster" field has the cluster-wide counts, and the other fields describe
     only this daemon.
     """
-    found = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
-    if not found:
+    matches = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
+    if not matches:
         raise Failure(f"no-such-pool: there is no pool {name}. To list the pools: weaveipam pools")
-    found = with_counts(found, read_cluster_counts())
-    rows = cluster_rows(found)
-    emit(found[0], Table(POOL_COLUMNS, rows), *node_tables(rows))
+    matches = with_counts(matches, read_cluster_counts())
+    rows = cluster_rows(matches)
+    emit(matches[0], Table(POOL_COLUMNS, rows), *node_tables(rows))
 
 
 def _change(method: str, path: str, timeout: float, body: object = None, *, drain: bool = False) -> None:
@@ -199,6 +199,6 @@ def warn_about_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None
     """
     with suppress(Failure, Refused):
         members = ask("GET", "/v1/members")
-        for found in changed():
-            if warning := node_in_pool(found["definition"], members):
+        for document in changed():
+            if warning := node_in_pool(document["definition"], members):
                 note(f"warning: {warning}")

@@ -101,8 +101,8 @@ def _read(file: IO[bytes]) -> dict[str, Any]:
         if len(pools) != 1 or not isinstance(pools[0], dict):
             raise Failure(f"{file.name} has {len(pools)} pools. Use a file with one pool")
         return pools[0]
-    shown = table.get("definition", pools if len(table) == 1 else None)
-    return shown if isinstance(shown, dict) else table
+    definition = table.get("definition", pools if len(table) == 1 else None)
+    return definition if isinstance(definition, dict) else table
 
 
 def _parse_route(text: str) -> dict[str, str]:

@@ -61,28 +61,28 @@ def _parse(text: str, now: datetime) -> tuple[datetime, int]:
     """Returns the start of the period, as a naive datetime for local time, and its length in seconds."""
     if epoch := _EPOCH.fullmatch(text):
         return datetime.fromtimestamp(int(epoch[1]), UTC), 1
-    found = next(filter(None, (pattern.fullmatch(text) for pattern in _FORMATS)), None)
-    if found is None:
+    match = next(filter(None, (pattern.fullmatch(text) for pattern in _FORMATS)), None)
+    if match is None:
         raise ValueError(
             "expected a time such as '2026-12-22 14:03 UTC', or a syslog, Apache, mail or epoch timestamp. "
             + _USE_RANGE
         )
     if _RANGE.search(text):
         raise ValueError(f"it can be a range or a UTC offset. {_USE_RANGE}. Put a space before an offset")
-    month = int(found["month"]) if found["month"].isdigit() else _MONTHS.index(found["month"]) + 1
-    day, hour, minute, second = (int(found[name] or 0) for name in ("day", "hour", "minute", "second"))
+    month = int(match["month"]) if match["month"].isdigit() else _MONTHS.index(match["month"]) + 1
+    day, hour, minute, second = (int(match[name] or 0) for name in ("day", "hour", "minute", "second"))
     # When inferring the year, allow one day of tolerance, because the log may be from another time zone.
     tomorrow = now + timedelta(days=1)
-    if found["year"]:
-        year = int(found["year"])
+    if match["year"]:
+        year = int(match["year"])
     elif (month, day) > (tomorrow.month, tomorrow.day):
         year = tomorrow.year - 1
     else:
         year = tomorrow.year
-    first = datetime(year, month, day, hour, minute, second, tzinfo=_zone(found["zone"]))
-    if found["second"]:
+    first = datetime(year, month, day, hour, minute, second, tzinfo=_zone(match["zone"]))
+    if match["second"]:
         return first, 1
-    return first, 60 if found["minute"] else 86_400
+    return first, 60 if match["minute"] else 86_400
 
 
 def _zone(text: str | None) -> tzinfo | None:

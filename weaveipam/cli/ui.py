@@ -35,13 +35,13 @@ def ui(*, port: int) -> None:
     """
     ask("GET", "/v1/status")  # fails early, with advice, if the daemon is unreachable
     try:
-        with socket.create_server((HOST, port)) as listening:
-            asyncio.run(_serve(listening))
+        with socket.create_server((HOST, port)) as listener:
+            asyncio.run(_serve(listener))
     except OSError as error:
         raise Failure(f"cannot listen on {HOST}:{port}: {error.strerror}. Specify another --port.") from None
 
 
-async def _serve(listening: socket.socket) -> None:
+async def _serve(listener: socket.socket) -> None:
     """Serves the web UI until the process receives a stop signal."""
     # These imports are slow, so they are deferred to keep --help fast.
     from weaveipam.daemon.http.application import serve  # noqa: PLC0415 - see above
@@ -50,10 +50,10 @@ async def _serve(listening: socket.socket) -> None:
 
     token = secrets.token_urlsafe(24)
     stopped = stop_event()
-    server = await serve(application(client().endpoint, Login(token, HINT, once=True)), [listening])
+    server = await serve(application(client().endpoint, Login(token, HINT, once=True)), [listener])
     try:
         # Browsers do not send the URL fragment, so the token does not appear in any log.
-        print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)
+        print(f"http://{HOST}:{listener.getsockname()[1]}/#token={token}", flush=True)
         await stopped.wait()
     finally:
         await server.cleanup()

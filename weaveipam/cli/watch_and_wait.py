@@ -104,9 +104,9 @@ def _refresh(command: Callable[[], None], last: str) -> str:
             pass  # a check has found problems, and has already printed them
         except Failure as failure:
             failure.show()  # keep watching, because the daemon may come back
-    shown = screen.getvalue()
-    if shown + notes.getvalue() != last:
-        print(_CLEAR if screen.isatty() else "", shown, sep="", end="" if shown.endswith("\n") else "\n")
+    output = screen.getvalue()
+    if output + notes.getvalue() != last:
+        print(_CLEAR if screen.isatty() else "", output, sep="", end="" if output.endswith("\n") else "\n")
         print(notes.getvalue(), end="", file=sys.stderr)
         sys.stdout.flush()
-    return shown + notes.getvalue()
+    return output + notes.getvalue()

@@ -84,8 +84,8 @@ class Bundle:
     def _allocations(self) -> list[dict[str, Any]]:
         """The allocations of all daemons, or only the local ones if the cluster-wide list is missing."""
         if "v1/cluster/allocations.json" in self._files:
-            found: list[dict[str, Any]] = self._document("/v1/cluster/allocations")["allocations"]
-            return found
+            allocations: list[dict[str, Any]] = self._document("/v1/cluster/allocations")["allocations"]
+            return allocations
         status = self._document("/v1/status")
         node = {"node": status["name"], "node_incarnation": status["incarnation"]}
         return [{**allocation, **node} for allocation in self._document("/v1/allocations")]
@@ -112,15 +112,21 @@ class Bundle:
         try:
             address = parse_address(subject)
         except ValueError:
-            found = [each for each in in_network if subject in {each["key"], _pod_of(each)}]
+            found = [
+                allocation for allocation in in_network if subject in {allocation["key"], _pod_of(allocation)}
+            ]
             location: dict[str, Any] = dict.fromkeys(("pool", "owner", "owner_incarnation"))
         else:
-            found = [each for each in in_network if _rows_containing(each["addresses"], address)]
+            found = [
+                allocation for allocation in in_network if _rows_containing(allocation["addresses"], address)
+            ]
             location = self._locate(address, network or "default")
             if location["pool"] is None and not found:
                 raise BundleError(f"{subject} is in no pool of network {network or 'default'}")
         own_matches = (
-            each for each in found if each["node"] == self.notes["node"] and subject != _pod_of(each)
+            allocation
+            for allocation in found
+            if allocation["node"] == self.notes["node"] and subject != _pod_of(allocation)
         )
         local = next(own_matches, None)
         if local is not None:
@@ -162,12 +168,12 @@ def _rows_containing(
     rows: Iterable[Mapping[str, Any]], address: tuple[Family, int]
 ) -> list[Mapping[str, Any]]:
     """Returns the rows whose `range` contains the address."""
-    found = []
+    matches = []
     for row in rows:
         family, addresses = parse_range(row["range"])
         if family is address[0] and address[1] in addresses:
-            found.append(row)
-    return found
+            matches.append(row)
+    return matches
 
 
 def _rows_matching(rows: Iterable[Any], query: Mapping[str, str]) -> list[Any]:

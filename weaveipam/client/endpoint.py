@@ -44,9 +44,9 @@ class Endpoint(NamedTuple):
         """
         has_tls = ca_file is not None or host.startswith("https://")
         host = host.removeprefix("https://").removesuffix("/")
-        found = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", host)
+        match = re.fullmatch(r"(?:\[[0-9A-Fa-f:.]+\]|[^\s:/@\[\]]+):([0-9]{1,5})", host)
         # Check the range here, because the OS would silently reduce a larger port modulo 2^16.
-        if found is None or not 0 < int(found[1]) <= PORT_MAX:
+        if match is None or not 0 < int(match[1]) <= PORT_MAX:
             name = setting.format("host")
             raise ValueError(f"{name} takes HOST:PORT, such as node-2:8080 or [fd00::2]:8080, not {host}")
         if not token.isascii() or not token.isprintable():

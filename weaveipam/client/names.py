@@ -56,10 +56,10 @@ async def list_named_everywhere(daemon: InternalClient, name: str | None = None)
     If `name` is given, the list is limited to that name's address, as in `ask_owner`.
     """
     within = NAMED_RANGE if name is None else format_address(*name_address_of(name))
-    listed = await daemon.listing(within=within)
+    result = await daemon.listing(within=within)
     for network in await daemon.networks():
         if network["name"] != DEFAULT_NETWORK and network["pools"]:
             more = await daemon.listing(within=within, network=network["name"])
-            listed.allocations.extend(more.allocations)
-            listed.unanswered.extend(more.unanswered)
-    return listed
+            result.allocations.extend(more.allocations)
+            result.unanswered.extend(more.unanswered)
+    return result

@@ -223,8 +223,8 @@ def release(
         IncompleteError: `node`, or a daemon that may hold the `Allocation`, did not respond.
     """
     if isinstance(key, Allocation):
-        exactly = {"network": network or key.network, "address": key.addresses[0].address}
-        return call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **exactly)
+        filters = {"network": network or key.network, "address": key.addresses[0].address}
+        return call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **filters)
     if node:
         return release_at(key, network=network, node=node, wait=wait)
     # Ignore members that do not respond, because an isolated daemon must be able to repeat a release.
@@ -285,13 +285,13 @@ def lookup(
     """
 
     def read(response: responses.ClusterFinding) -> Lookup:
-        found = lookup_of(response)
-        if found.unanswered and not found.allocations and not partial:
-            error = IncompleteError([*found.unanswered])
+        result = lookup_of(response)
+        if result.unanswered and not result.allocations and not partial:
+            error = IncompleteError([*result.unanswered])
             if partial is False:
                 raise error
             warnings.warn(f"a lookup is incomplete: {error.detail}", RuntimeWarning, stacklevel=1)
-        return found
+        return result
 
     if not local:
         return call(read, "GET", "cluster", "lookup", str(subject), network=network, wait=wait)

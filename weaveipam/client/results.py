@@ -369,9 +369,11 @@ def history_of(document: responses.History) -> History:
     """Converts the response to a history query to a `History`."""
     entries = (
         HistoryEntry(
-            allocation=allocation_of(each["allocation"]), until=_time_of(each["until"]), ended=each["ended"]
+            allocation=allocation_of(entry["allocation"]),
+            until=_time_of(entry["until"]),
+            ended=entry["ended"],
         )
-        for each in document["entries"]
+        for entry in document["entries"]
     )
     return History(
         entries=tuple(entries),

@@ -369,12 +369,12 @@ def pools_in(text: str, where: str) -> tuple[Pool, ...]:
     """
     try:
         table = read_table(text.encode())
-        listed = table.get("pool", [])
-        tables = normalize("pools", [listed] if isinstance(listed, dict) else listed)
+        raw_pools = table.get("pool", [])
+        tables = normalize("pools", [raw_pools] if isinstance(raw_pools, dict) else raw_pools)
     except ValueError as error:
         raise ConfigError(f"{where}: {error}") from None
-    known = (*OPTIONS, ROUTES.name, NETBOX.name)
-    problems = [f"{where}: {problem}" for problem in check_keys(table, known)]
+    allowed_keys = (*OPTIONS, ROUTES.name, NETBOX.name)
+    problems = [f"{where}: {problem}" for problem in check_keys(table, allowed_keys)]
     pools = parse_pools(f"{where}: pool", tables, problems)
     if problems:
         raise ConfigError("\n".join(problems))

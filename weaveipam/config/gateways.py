@@ -66,8 +66,9 @@ def set_gateways(
     existing = _ExistingGateways(current, subnets=subnets)
     for link, link_ranges in _group_by_link(drafts).items():
         gateway, is_explicit = _gateway_of(link, link_ranges, subnets=subnets)
-        first = link[2] + 1  # the link's first usable address
-        if gateway is None and existing.keeps(link_ranges, first):
+        family, _, link_start = link
+        first = link_start + 1  # the link's first usable address
+        if gateway is None and existing.keeps_default(link_ranges, first):
             gateway = first
         if gateway is None:
             continue
@@ -76,15 +77,15 @@ def set_gateways(
             for part in link_ranges:
                 part.has_default_gateway = part.gateway == gateway
         for part in link_ranges:
-            already_has = existing.has(part, gateway)
-            is_free = (link[0], gateway) not in preallocated or already_has
+            already_has = existing.has_gateway(part, gateway)
+            is_free = (family, gateway) not in preallocated or already_has
             if (
                 part.omits_gateway
                 and is_free
-                and (already_has or existing.may_get(part, is_explicit=is_explicit))
+                and (already_has or existing.may_gain_gateway(part, is_explicit=is_explicit))
             ):
                 part.gateway, part.has_default_gateway = gateway, not is_explicit
-    for lost, draft_range in existing.lost(drafts):
+    for lost, draft_range in existing.dropped_gateways(drafts):
         table.reject(
             "gateway",
             f"{lost} is the gateway of this pool. Specify the gateway of {draft_range}, or write none",
@@ -102,7 +103,11 @@ def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence
     for draft in drafts:
         link = Range(0, draft.family.size) if _has_no_link(draft) else draft.link
         first = bisect_left(ordered, (draft.family, link.start))
-        on_link = [each for each in ordered[first : first + 2] if each[0] is draft.family and each[1] in link]
+        on_link = [
+            candidate
+            for candidate in ordered[first : first + 2]
+            if candidate[0] is draft.family and candidate[1] in link
+        ]
         used.update(on_link)
         if on_link[1:]:
             table.reject("gateway", f"{format_address(*on_link[1])} is a second gateway for {draft}")
@@ -121,7 +126,8 @@ def _gateway_of(link: _Link, link_ranges: Sequence[Draft], *, subnets: bool) -> 
             return part.gateway, True
     if _has_default(link_ranges, subnets=subnets):
         # The default gateway is the address after the link's first address.
-        return link[2] + 1, False
+        _, _, link_start = link
+        return link_start + 1, False
     return None, False
 
 
@@ -184,21 +190,21 @@ class _ExistingGateways:
         _, was_implicit = _can_omit_gateway(parts, subnets=self._subnets)
         return not (was_implicit and _has_default(link_ranges, subnets=self._subnets))
 
-    def keeps(self, link_ranges: Sequence[Draft], first: int) -> bool:
+    def keeps_default(self, link_ranges: Sequence[Draft], first: int) -> bool:
         """
         Returns whether a link already has `first`, its first usable address, as its default gateway.
 
         The link then keeps that gateway, even if a new pool with the same ranges would get none.
         """
         return self.is_default(link_ranges[0].family, first) and any(
-            part.is_cidr and self.has(part, first) for part in link_ranges
+            part.is_cidr and self.has_gateway(part, first) for part in link_ranges
         )
 
-    def has(self, draft: Draft, gateway: int) -> bool:
+    def has_gateway(self, draft: Draft, gateway: int) -> bool:
         """Returns whether an existing range that overlaps `draft` already has this gateway."""
         return any(part.gateway == gateway for part in overlapping(self._ranges, draft.family, draft.range))
 
-    def may_get(self, draft: Draft, *, is_explicit: bool) -> bool:
+    def may_gain_gateway(self, draft: Draft, *, is_explicit: bool) -> bool:
         """
         Returns whether a range with no gateway setting may get a gateway that it did not have before.
 
@@ -210,7 +216,7 @@ class _ExistingGateways:
         is_new_range = not overlapping(self._ranges, draft.family, draft.range)
         return is_new_range and (is_explicit or bool(self._defaults))
 
-    def lost(self, drafts: Sequence[Draft]) -> Iterator[tuple[str, Draft]]:
+    def dropped_gateways(self, drafts: Sequence[Draft]) -> Iterator[tuple[str, Draft]]:
         """
         Yields each default gateway that the change would implicitly drop, with the affected range.
 

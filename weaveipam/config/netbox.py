@@ -70,10 +70,10 @@ def _parse_count(value: object) -> int:
 
 
 def _parse_endpoint(value: object) -> tuple[str, int]:
-    found = re.fullmatch(r"\[?(.*?)\]?:([0-9]{1,5})", _parse_text(value))
-    if found is None or int(found[2]) >= 1 << 16:
+    match = re.fullmatch(r"\[?(.*?)\]?:([0-9]{1,5})", _parse_text(value))
+    if match is None or int(match[2]) >= 1 << 16:
         raise ValueError(f"expected HOST:PORT, such as 127.0.0.1:6789, not {value!r}")
-    return found[1], int(found[2])
+    return match[1], int(match[2])
 
 
 def _parse_pairs(texts: Iterable[str], example: str) -> dict[str, str]:
@@ -97,7 +97,7 @@ def _parse_names(value: object) -> tuple[str, ...]:
     return tuple(normalize("texts", ",".join(normalize("texts", value))))
 
 
-def _parse_fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
+def _parse_fields(allowed_keys: tuple[str, ...], value: object) -> dict[str, Any]:
     expected = """expected a table such as {"custom_fields": {"team": "platform"}}, not """ + repr(value)
     try:
         # Convert TOML's date values to strings, which is how NetBox expects them.
@@ -106,7 +106,7 @@ def _parse_fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
         raise ValueError(expected) from None
     if not isinstance(table, dict) or not isinstance(table.get("custom_fields", {}), dict):
         raise ValueError(expected)  # noqa: TRY004 - invalid input, not a programming error
-    if problems := check_keys(table, known):
+    if problems := check_keys(table, allowed_keys):
         raise ValueError("; ".join(problems))
     return table
 

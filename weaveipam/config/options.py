@@ -114,10 +114,10 @@ def options_of(settings: type) -> dict[str, Option]:
     """Returns the options of a dataclass by key, in the order of its fields."""
     options = {}
     for member in fields(settings):
-        if found := member.metadata.get(Option):
-            key = found.key or member.name
-            flag = found.flag or "--" + key.replace("_", "-")
-            options[key] = found._replace(field=member.name, key=key, flag=flag)
+        if declaration := member.metadata.get(Option):
+            key = declaration.key or member.name
+            flag = declaration.flag or "--" + key.replace("_", "-")
+            options[key] = declaration._replace(field=member.name, key=key, flag=flag)
     return options
 
 
@@ -165,10 +165,14 @@ def gather(
         if (other := table.pop(key, None)) is not None:
             problems += check(other, f"{file}: {key}")
     problems += [f"{file}: {problem}" for problem in check_keys(table, options)]
-    known = (*(option.variable() for option in options.values()), "WEAVEIPAM_CONFIG", "WEAVEIPAM_TOKEN")
+    known_variables = (
+        *(option.variable() for option in options.values()),
+        "WEAVEIPAM_CONFIG",
+        "WEAVEIPAM_TOKEN",
+    )
     problems += [
         f"environment: {problem}"
-        for problem in check_keys(filter(_is_daemon_variable, sorted(environ)), known)
+        for problem in check_keys(filter(_is_daemon_variable, sorted(environ)), known_variables)
     ]
     values: dict[str, OptionValue] = {}
     for option in options.values():
@@ -179,12 +183,12 @@ def gather(
             OptionValue(f"{file}: {option.key}", in_file, "file"),
         )
         values[option.key] = OptionValue(option.flag, None)
-        for found in sources:
-            if found.value is not None and found.value != ():
+        for candidate in sources:
+            if candidate.value is not None and candidate.value != ():
                 try:
-                    values[option.key] = found._replace(value=normalize(option.kind, found.value))
+                    values[option.key] = candidate._replace(value=normalize(option.kind, candidate.value))
                 except ValueError as error:
-                    problems.append(f"{found.where}: {error}")
+                    problems.append(f"{candidate.where}: {error}")
                 break
     return values
 

@@ -24,26 +24,26 @@ class PoolStep:
     """The existing pool, or None if the pool is new."""
     wanted: Pool
     """The desired state of the pool."""
-    taken_by: str = ""
+    blocked_by: str = ""
     """
     The name of another pool that keeps addresses that this pool needs. Empty if the step is not blocked.
     """
 
 
-def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolStep, ...]:
+def order_changes(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolStep, ...]:
     """
     Returns the steps in the order in which to apply them.
 
     New pools come first, except that a pool that gives up addresses precedes the pool that gets them. Steps
-    that cannot succeed come last, and have `taken_by` set.
+    that cannot succeed come last, and have `blocked_by` set.
 
     Args:
         current: The existing pools, by name.
         wanted: The pools to create or change, which must not overlap each other.
     """
     pools = {pool.name: pool for pool in wanted}
-    holders = _find_holders(current.values(), wanted)
-    sorter = TopologicalSorter({name: holders.get(name, ()) for name in pools})
+    blockers = _find_blockers(current.values(), wanted)
+    sorter = TopologicalSorter({name: blockers.get(name, ()) for name in pools})
     with suppress(CycleError):  # the sorter still yields the pools that do not depend on the cycle
         sorter.prepare()
     steps: dict[str, PoolStep] = {}
@@ -52,15 +52,15 @@ def in_order(current: Mapping[str, Pool], wanted: Sequence[Pool]) -> tuple[PoolS
         for name in sorted(possible, key=lambda name: (name in current, name)):
             steps[name] = PoolStep(current.get(name), pools[name])
         sorter.done(*possible)
-    refused = [
-        PoolStep(current.get(name), pool, taken_by=min(holders[name] - steps.keys()))
+    blocked_steps = [
+        PoolStep(current.get(name), pool, blocked_by=min(blockers[name] - steps.keys()))
         for name, pool in pools.items()
         if name not in steps
     ]
-    return (*steps.values(), *refused)
+    return (*steps.values(), *blocked_steps)
 
 
-def _find_holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, set[str]]:
+def _find_blockers(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, set[str]]:
     """Maps the name of each changing pool to the other pools that must first give up addresses to it."""
     ranges = [
         (RingId(pool.network, part.family), part.range, pool, is_wanted)
@@ -69,7 +69,7 @@ def _find_holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, 
         for part in pool.ranges
     ]
     ranges.sort(key=lambda entry: (entry[0], entry[1].start))
-    holders: dict[str, set[str]] = {}
+    blockers: dict[str, set[str]] = {}
     for index, (ring, addresses, pool, is_wanted) in enumerate(ranges):
         for after in range(index + 1, len(ranges)):
             other_ring, other_addresses, other, other_is_wanted = ranges[after]
@@ -77,6 +77,6 @@ def _find_holders(current: Iterable[Pool], wanted: Iterable[Pool]) -> dict[str, 
                 break
             if is_wanted is other_is_wanted or pool.name == other.name or (pool.kind and other.kind):
                 continue  # pools with a kind may be nested
-            user, holder = (pool, other) if is_wanted else (other, pool)
-            holders.setdefault(user.name, set()).add(holder.name)
-    return holders
+            receiver, blocker = (pool, other) if is_wanted else (other, pool)
+            blockers.setdefault(receiver.name, set()).add(blocker.name)
+    return blockers

@@ -64,11 +64,11 @@ def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:
     setting and so free the address. `wanted` is the pool after the change, or None if it is being deleted.
     """
     after = hold_of(wanted) if wanted is not None and wanted.network == current.network else []
-    kept = {family: union(part for other, part in after if other is family) for family in Family}
+    remaining_hold = {family: union(part for other, part in after if other is family) for family in Family}
     lost = [
         format_range(family, part)
         for family, held in hold_of(current)
-        for part in subtract([held], meeting(kept[family], held))
+        for part in subtract([held], meeting(remaining_hold[family], held))
     ]
     if not lost:
         return ""

@@ -39,18 +39,18 @@ def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values
     """
     tables = (settings, *former_tables)
     # Pool-level settings: start from the file, and keep the existing values that no version of it has set.
-    wanted = {key: value for key, value in settings.items() if key != "ranges"}
+    merged = {key: value for key, value in settings.items() if key != "ranges"}
     for key, value in pool_table(current).items():
         if key in MERGED_KEYS:
             removed = {name for table in former_tables for name in table.get(key, {})}
-            kept = {name: entry for name, entry in value.items() if name not in removed}
-            wanted[key] = {**kept, **settings.get(key, {})}
+            remaining = {name: entry for name, entry in value.items() if name not in removed}
+            merged[key] = {**remaining, **settings.get(key, {})}
         elif key not in ("ranges", *RANGE_SETTING_KEYS) and not any(key in table for table in tables):
-            wanted[key] = value
+            merged[key] = value
     # Per-range settings: likewise, but separately for each range.
     unspecified_keys = [key for key in RANGE_SETTING_KEYS if not any(key in table for table in tables)]
     existing, former = _ExistingSettings(current), _FormerSettings(former_tables)
-    wanted["ranges"] = [
+    merged["ranges"] = [
         {
             **existing.entry(
                 family_range,
@@ -60,7 +60,7 @@ def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values
         }
         for entry, family_range in _range_entries(settings)
     ]
-    return parse_pool(wanted, current)
+    return parse_pool(merged, current)
 
 
 def _range_entries(table: _Values) -> list[tuple[dict[str, Any], _FamilyRange]]:
@@ -72,12 +72,12 @@ class _FormerSettings:
     """The per-range settings that appeared in earlier versions of the file."""
 
     def __init__(self, tables: Sequence[_Values]) -> None:
-        found: dict[tuple[str, Family], list[Range]] = {}
+        ranges_by_key: dict[tuple[str, Family], list[Range]] = {}
         for table in tables:
             for entry, (family, addresses) in _range_entries(table):
                 for key in entry:
-                    found.setdefault((key, family), []).append(addresses)
-        self._ranges_by_key = {key: union(ranges) for key, ranges in found.items()}
+                    ranges_by_key.setdefault((key, family), []).append(addresses)
+        self._ranges_by_key = {key: union(ranges) for key, ranges in ranges_by_key.items()}
 
     def has(self, key: str, family_range: _FamilyRange) -> bool:
         """Returns whether an earlier version of the file set `key` for any of these addresses."""
@@ -103,18 +103,18 @@ class _ExistingSettings:
 
     def entry(self, family_range: _FamilyRange, keys: Collection[str]) -> dict[str, Any]:
         """Returns the existing values of the settings `keys` for the range `family_range`, as a table."""
-        family, wanted = family_range
-        parts = overlapping(self._ranges, family, wanted)
+        family, new_range = family_range
+        parts = overlapping(self._ranges, family, new_range)
         settings: dict[str, Any] = {"dns": self._dns} if self._dns else {}
         if parts:  # if several existing ranges overlap it, the first takes precedence
-            settings = {**attributes_table(parts[0].attributes), **_link_entry(parts[0], wanted)}
+            settings = {**attributes_table(parts[0].attributes), **_link_entry(parts[0], new_range)}
             if gateway := self._gateways.get((family, parts[0].range)):
                 settings["gateway"] = gateway
         written = [written_of(part) for part in parts]
         excluded = (addresses for piece in written for addresses in piece.exclude)
         reserved = (addresses for piece in written for addresses in piece.reserve)
         for key, ranges in (("exclude", excluded), ("reserve", reserved)):
-            if inside := [overlap for addresses in ranges if (overlap := addresses.meet(wanted))]:
+            if inside := [overlap for addresses in ranges if (overlap := addresses.meet(new_range))]:
                 settings[key] = [format_range(family, addresses) for addresses in inside]
         return {key: value for key, value in settings.items() if key in keys}
 
@@ -123,10 +123,10 @@ def _link_entry(part: PoolRange, addresses: Range) -> dict[str, Any]:
     """Returns the subnet settings that a new range inherits from an existing range that it overlaps."""
     settings: dict[str, Any] = {}
     length = cidr_length(part.family, part.range)
-    usual = part.family.bits if length is None else length
-    if part.range == addresses or part.prefix_length != usual:  # otherwise the new range implies it
+    implied_length = part.family.bits if length is None else length
+    if part.range == addresses or part.prefix_length != implied_length:  # otherwise the new range implies it
         settings["prefix_length"] = part.prefix_length
-    edges = written_of(part).set_aside
-    if edges is not None:
-        settings["set_aside"] = edges
+    set_aside = written_of(part).set_aside
+    if set_aside is not None:
+        settings["set_aside"] = set_aside
     return settings

@@ -25,8 +25,8 @@ def apply_replacement(current: Pool, settings: Mapping[str, Any]) -> Pool:
     Raises:
         ValueError: the settings are invalid.
     """
-    kept = {"network": current.network, "disabled": current.disabled, "kind": current.kind}
-    return parse_pool({**kept, **without_unset(settings), "name": current.name}, current)
+    inherited = {"network": current.network, "disabled": current.disabled, "kind": current.kind}
+    return parse_pool({**inherited, **without_unset(settings), "name": current.name}, current)
 
 
 def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
@@ -60,16 +60,20 @@ def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
         if isinstance(settings.get("dns"), dict):
             dns = settings.pop("dns")
             ranges = [{**entry, "dns": without_unset({**entry.get("dns", {}), **dns})} for entry in ranges]
-        kept = [key for key in ("range", *RANGE_SETTING_KEYS) if key not in settings]
-        table["ranges"] = [{key: entry[key] for key in kept if key in entry} for entry in ranges]
+        unchanged_keys = [key for key in ("range", *RANGE_SETTING_KEYS) if key not in settings]
+        table["ranges"] = [{key: entry[key] for key in unchanged_keys if key in entry} for entry in ranges]
     return parse_pool(without_unset({**table, **settings}), current)
 
 
 def _reject_lost_settings(ranges: Sequence[Mapping[str, Any]], settings: Mapping[str, Any]) -> None:
     """Raises ValueError if the old ranges had a setting that neither the new ranges nor the pool specify."""
-    new = settings["ranges"] if isinstance(settings["ranges"], list) else [settings["ranges"]]
-    given = {*settings, *(key for entry in new if isinstance(entry, dict) for key in entry)}
-    lost = [key for key in RANGE_SETTING_KEYS if key not in given and any(key in entry for entry in ranges)]
+    new_ranges = settings["ranges"] if isinstance(settings["ranges"], list) else [settings["ranges"]]
+    specified_keys = {*settings, *(key for entry in new_ranges if isinstance(entry, dict) for key in entry)}
+    lost = [
+        key
+        for key in RANGE_SETTING_KEYS
+        if key not in specified_keys and any(key in entry for entry in ranges)
+    ]
     if lost:
         raise ValueError(
             f"ranges: add {', '.join(lost)} too, as the old ranges had them, or set them to null"

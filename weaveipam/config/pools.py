@@ -139,9 +139,11 @@ def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
         "block_size": read_block_size(table, ranges),
         "pod_selector": _workload_selector(table, for_services=for_services),
     }
-    plain = Pool.__dataclass_fields__.keys() - fields.keys()
+    simple_fields = Pool.__dataclass_fields__.keys() - fields.keys()
     return fields | {
-        setting.attribute: setting.read(table) for setting in SETTINGS.values() if setting.attribute in plain
+        setting.attribute: setting.read(table)
+        for setting in SETTINGS.values()
+        if setting.attribute in simple_fields
     }
 
 
@@ -190,8 +192,8 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
             table.reject(key, _NO_SERVICES)
         # COMPAT(0.1.0, stored): tables exported by that release have the encoded text in their labels.
         if text:
-            kept = {name: value for name, value in labels.items() if not name.startswith(f"{label}.")}
-            labels = kept | text_labels(label, text)
+            other_labels = {name: value for name, value in labels.items() if not name.startswith(f"{label}.")}
+            labels = other_labels | text_labels(label, text)
     return labels
 
 
@@ -212,18 +214,18 @@ def has_subnets(pool: Pool) -> bool:
 def _preallocated(table: Table) -> dict[Address, str]:
     """Parses `preallocate`, and maps each address to its name. A name can have one address per family."""
     inner = table.table("preallocate", table.get("preallocate") or ())
-    found: dict[Address, str] = {}
+    names_by_address: dict[Address, str] = {}
     for name in inner.values:
-        given = inner.parsed(name, parse_address)
-        if not name or len({family for family, _ in given}) < len(given):
+        addresses = inner.parsed(name, parse_address)
+        if not name or len({family for family, _ in addresses}) < len(addresses):
             inner.reject(name, "expected a name with at most one address of each family")
-        for assigned in given:
-            if assigned in found:
+        for address in addresses:
+            if address in names_by_address:
                 inner.reject(
-                    name, f"{format_address(*assigned)} is already preallocated to {found[assigned]}"
+                    name, f"{format_address(*address)} is already preallocated to {names_by_address[address]}"
                 )
-            found[assigned] = name
-    return found
+            names_by_address[address] = name
+    return names_by_address
 
 
 def _checked_preallocations(

@@ -119,7 +119,7 @@ def compact(part: PoolRange) -> PoolRange:
 R = TypeVar("R", Draft, PoolRange)
 
 
-def draft_of(text: str, length: int | None, set_aside: bool | None) -> Draft:
+def parse_draft(text: str, length: int | None, set_aside: bool | None) -> Draft:
     """
     Parses the text of a range into a draft.
 

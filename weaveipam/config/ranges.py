@@ -27,7 +27,7 @@ from ring.address import (
 )
 from weaveipam.config.gateways import Address, gateways_in, set_gateways
 from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS
-from weaveipam.config.range_drafts import Draft, cidr_length, compact, draft_of, overlapping, range_tables
+from weaveipam.config.range_drafts import Draft, cidr_length, compact, overlapping, parse_draft, range_tables
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 
@@ -138,7 +138,7 @@ def _parse_range_entry(
     own_length, own_set_aside = SETTINGS["prefix_length"].read(entry), SETTINGS["set_aside"].read(entry)
     set_aside = set_aside if own_set_aside is None else own_set_aside
     try:
-        draft = draft_of(
+        draft = parse_draft(
             entry.text("range"),
             length if own_length is None else own_length,
             set_aside if set_aside is not None or subnets else False,

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from weaveipam.config.config import HOST_LABEL, OPTIONS, Config
 from weaveipam.config.gateways import for_display
-from weaveipam.config.pool_change_order import PoolStep, in_order
+from weaveipam.config.pool_change_order import PoolStep, order_changes
 from weaveipam.config.pool_holds import why_hold_is_lost
 from weaveipam.config.pool_merge import merge_pool
 from weaveipam.config.pool_printer import pool_table
@@ -102,20 +102,22 @@ def plan(running: Config, new: Config, cluster_pools: Sequence[Pool] | None) -> 
     if cluster_pools is None:
         return ReloadPlan(applied, restart)
     current = {pool.name: pool for pool in cluster_pools}
-    listed = {pool.name: pool for pool in new.pools}
+    configured = {pool.name: pool for pool in new.pools}
     if new.options["pool"].source in {"flag", "environment"}:
-        ignored = _ignored_outcomes(new, listed.keys() - current.keys())
+        ignored = _ignored_outcomes(new, configured.keys() - current.keys())
         remaining = sorted(current.keys() - {pool.name for pool in ignored})
-        kept = [PoolOutcome(name, "unchanged" if name in listed else "unlisted") for name in remaining]
-        return ReloadPlan(applied, restart, others=(*kept, *ignored))
-    wanted, rejected = _merge_pools(listed, current, _pool_tables(new), _pool_tables(running))
-    changed = {target.name for target in wanted if not is_identical([current.get(target.name)], [target])}
-    unchanged = [PoolOutcome(target.name, "unchanged") for target in wanted if target.name not in changed]
-    unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - listed.keys())]
+        untouched = [
+            PoolOutcome(name, "unchanged" if name in configured else "unlisted") for name in remaining
+        ]
+        return ReloadPlan(applied, restart, others=(*untouched, *ignored))
+    targets, rejected = _merge_pools(configured, current, _pool_tables(new), _pool_tables(running))
+    changed = {target.name for target in targets if not is_identical([current.get(target.name)], [target])}
+    unchanged = [PoolOutcome(target.name, "unchanged") for target in targets if target.name not in changed]
+    unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - configured.keys())]
     return ReloadPlan(
         applied,
         restart,
-        in_order(current, [target for target in wanted if target.name in changed]),
+        order_changes(current, [target for target in targets if target.name in changed]),
         (*unchanged, *unlisted, *rejected),
     )
 
@@ -139,15 +141,15 @@ def _ignored_outcomes(new: Config, missing: Collection[str]) -> list[PoolOutcome
 
 
 def _merge_pools(
-    listed: Mapping[str, Pool],
+    configured: Mapping[str, Pool],
     current: Mapping[str, Pool],
     tables: Mapping[str, Sequence[Mapping[str, Any]]],
     former_tables: Mapping[str, Sequence[Mapping[str, Any]]],
 ) -> tuple[list[Pool], list[PoolOutcome]]:
     """Merges the file's pools into the existing ones. Returns the results, and the rejected pools."""
-    wanted: list[Pool] = []
+    targets: list[Pool] = []
     rejected: list[PoolOutcome] = []
-    for name, pool in listed.items():
+    for name, pool in configured.items():
         try:
             target = (
                 merge_pool(current[name], tables[name][0], former_tables.get(name, ()))
@@ -161,8 +163,8 @@ def _merge_pools(
         if name in current and (why := why_hold_is_lost(current[name], target)):
             rejected.append(PoolOutcome(name, "refused", f"{Reason.IN_USE.value}: {why}"))
         else:
-            wanted.append(target)
-    return wanted, rejected
+            targets.append(target)
+    return targets, rejected
 
 
 def applied_to(running: Config, new: Config, keys: Sequence[str]) -> Config:
@@ -241,16 +243,18 @@ def pool_differences(before: Pool | None, after: Pool) -> tuple[Difference, ...]
     """
     old, new = ({} if before is None else _display_settings(before)), _display_settings(after)
     old_ranges, new_ranges = old.pop("ranges", []), new.pop("ranges", [])
-    found = [
+    differences = [
         Difference(key, old.get(key), new.get(key))
         for key in sorted({*old, *new})
         if old.get(key) != new.get(key)
     ]
     if old_ranges != new_ranges:
-        kept = {repr(entry) for entry in old_ranges} & {repr(entry) for entry in new_ranges}
-        lists = [[part for part in ranges if repr(part) not in kept] for ranges in (old_ranges, new_ranges)]
-        found.insert(0, Difference("ranges", *lists))
-    return tuple(found)
+        unchanged = {repr(entry) for entry in old_ranges} & {repr(entry) for entry in new_ranges}
+        lists = [
+            [part for part in ranges if repr(part) not in unchanged] for ranges in (old_ranges, new_ranges)
+        ]
+        differences.insert(0, Difference("ranges", *lists))
+    return tuple(differences)
 
 
 def _display_settings(pool: Pool) -> dict[str, Any]:

@@ -78,9 +78,9 @@ class Section(NamedTuple):
         if not isinstance(table, dict):
             problems.append(f"{where}: expected a table, not {table!r}")
             return []
-        known = tuple(key for key in self.options if key not in _SHARED)
-        problems += [f"{where}: {problem}" for problem in check_keys(table, known)]
-        return [(f"{where}.{key}", key, value) for key, value in table.items() if key in known]
+        own_keys = tuple(key for key in self.options if key not in _SHARED)
+        problems += [f"{where}: {problem}" for problem in check_keys(table, own_keys)]
+        return [(f"{where}.{key}", key, value) for key, value in table.items() if key in own_keys]
 
 
 def parse_settings(

@@ -62,12 +62,14 @@ def load(text: str) -> object:
     try:
         # The pure Python parser is slower than the C parser, but it also accepts `{a:, b: 1}`.
         stream = events(text, yaml.SafeLoader)
-        found = [(line, value) for line, value in _documents(stream, fractions=True) if value is not None]
+        nonempty = [(line, value) for line, value in _documents(stream, fractions=True) if value is not None]
     except TextError as error:
         raise ValueError(f"line {error.line}: {error}") from None
-    if found[1:]:
-        raise ValueError(f"line {found[1][0]}: a second document begins. Remove the --- between the settings")
-    return found[0][1] if found else {}
+    if nonempty[1:]:
+        raise ValueError(
+            f"line {nonempty[1][0]}: a second document begins. Remove the --- between the settings"
+        )
+    return nonempty[0][1] if nonempty else {}
 
 
 def first_document(text: str) -> object:
@@ -125,8 +127,8 @@ def events(text: str, parser: Any = _PARSER) -> Iterator[Any]:
             problem = f"a value that begins with {sign} needs quotes"
         raise TextError(mark.line + 1 if mark else 1, problem) from None
     except (yaml.reader.ReaderError, UnicodeEncodeError):
-        found = yaml.reader.Reader.NON_PRINTABLE.search(text)
-        at = found.start() if found else 0
+        match = yaml.reader.Reader.NON_PRINTABLE.search(text)
+        at = match.start() if match else 0
         raise TextError(text.count("\n", 0, at) + 1, f"remove the character {text[at]!a}") from None
 
 
@@ -146,8 +148,8 @@ def plain(text: str, *, fractions: bool = False) -> Any:
 
 def expand_merge_key(entries: dict[str, Any]) -> dict[str, Any]:
     """Expands a mapping's merge key (`<<`). The mapping's own keys take precedence over merged ones."""
-    shared = entries.get(MERGE)
-    sources = shared if isinstance(shared, list) else [shared]
+    merge_value = entries.get(MERGE)
+    sources = merge_value if isinstance(merge_value, list) else [merge_value]
     if not all(isinstance(source, dict) for source in sources):
         return entries
     inherited = {key: value for source in reversed(sources) for key, value in source.items()}

@@ -275,8 +275,8 @@ def _refused(name: str, refusal: Refusal) -> PoolOutcome:
 def _predict_outcome(step: PoolStep) -> PoolOutcome:
     """Predicts the outcome of a pool change without consulting the members."""
     name, differences = step.wanted.name, pool_differences(step.base, step.wanted)
-    if step.taken_by:
-        why = f"{Reason.CONFLICT.value}: pool {step.taken_by} has some of its addresses"
+    if step.blocked_by:
+        why = f"{Reason.CONFLICT.value}: pool {step.blocked_by} has some of its addresses"
         return PoolOutcome(name, "refused", why, differences)
     return PoolOutcome(name, "created" if step.base is None else "changed", "", differences)
 

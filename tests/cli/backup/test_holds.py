@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, parse_address
-from weaveipam.cli.backup.holds import Addresses, narrowed_hold, widened_hold
+from weaveipam.cli.backup.holds import Addresses, hold_after_restore, hold_during_restore
 from weaveipam.config.pool_holds import RANGES_MAX, hold_of, with_hold
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
@@ -38,14 +38,14 @@ def test_exactly_the_failed_addresses_stay_held(backup: set[int], done: set[int]
 
     An address that another backup needs also stays held.
     """
-    pool = with_hold(POOL, widened_hold(POOL, addresses([200]), ()))
+    pool = with_hold(POOL, hold_during_restore(POOL, addresses([200]), ()))
     failed = (failed & backup) - done
     for missing in (backup, backup - done):
-        pool = with_hold(pool, widened_hold(pool, addresses(missing), ()))
+        pool = with_hold(pool, hold_during_restore(pool, addresses(missing), ()))
         assert missing <= held(pool)
         assert pool_table(POOL) == pool_table(pool)
 
-    pool = with_hold(pool, narrowed_hold(pool, addresses(backup), addresses(failed), ()))
+    pool = with_hold(pool, hold_after_restore(pool, addresses(backup), addresses(failed), ()))
 
     assert failed | {200} == held(pool)
     assert POOL.ranges[0].written == with_hold(pool, ()).ranges[0].written
@@ -57,7 +57,7 @@ def test_the_hold_of_scattered_addresses_has_a_limited_length() -> None:
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/8"]})
     hosts = range(2, 40 * RANGES_MAX, 20)
 
-    pool = with_hold(pool, widened_hold(pool, addresses(hosts), ()))
+    pool = with_hold(pool, hold_during_restore(pool, addresses(hosts), ()))
 
     assert RANGES_MAX == len(hold_of(pool))
     assert set(hosts) <= held(pool)
@@ -65,9 +65,11 @@ def test_the_hold_of_scattered_addresses_has_a_limited_length() -> None:
 
 def test_a_partial_backup_releases_only_its_own_addresses() -> None:
     """A partial backup releases only its own addresses, as another node may hold an address between them."""
-    pool = with_hold(POOL, widened_hold(POOL, addresses([10, 11, 12]), ()))
+    pool = with_hold(POOL, hold_during_restore(POOL, addresses([10, 11, 12]), ()))
 
-    pool = with_hold(pool, widened_hold(pool, addresses([10, 12, 14]), (), with_gaps=False))
-    pool = with_hold(pool, narrowed_hold(pool, addresses([10, 12, 14]), addresses([]), (), with_gaps=False))
+    pool = with_hold(pool, hold_during_restore(pool, addresses([10, 12, 14]), (), with_gaps=False))
+    pool = with_hold(
+        pool, hold_after_restore(pool, addresses([10, 12, 14]), addresses([]), (), with_gaps=False)
+    )
 
     assert held(pool) == {11}

@@ -75,7 +75,7 @@ def test_an_import_can_be_repeated(place: Path) -> None:
 
     again = imported(place, text)
     assert (0, "", keys) == (again[0], again[2], allocated(place))
-    assert {(Outcome.HELD, None)} == {item[:2] for item in outcomes(again[1]).values()}
+    assert {(Outcome.ALREADY_ALLOCATED, None)} == {item[:2] for item in outcomes(again[1]).values()}
 
 
 def test_refused_addresses_are_listed(place: Path) -> None:

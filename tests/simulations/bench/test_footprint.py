@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from simulations.bench.bench import Bench
-from simulations.bench.footprint import idle, starts
+from simulations.bench.footprint import measure_idle, measure_startup
 
 
 @pytest.mark.nightly
 def test_an_idle_daemon_takes_little(tmp_path: Path) -> None:
     """An idle daemon uses less than 1 GB of memory and less than one CPU."""
-    table = idle(Bench(tmp_path, lambda _: None, share=0.05), (3,))
+    table = measure_idle(Bench(tmp_path, lambda _: None, share=0.05), (3,))
 
     memory, processor = (row.values[0] for row in table.rows)
     assert memory is not None
@@ -25,7 +25,7 @@ def test_an_idle_daemon_takes_little(tmp_path: Path) -> None:
 @pytest.mark.nightly
 def test_a_daemon_starts_with_what_it_gave(tmp_path: Path) -> None:
     """Each kind of start is measured, and stored allocations use memory."""
-    table = starts(Bench(tmp_path, lambda _: None, share=0.1), (5_000,))
+    table = measure_startup(Bench(tmp_path, lambda _: None, share=0.1), (5_000,))
 
     *_, memory = (row.values for row in table.rows)
     assert table.columns == ["new", "again", "with 5,000 allocations"]

@@ -15,9 +15,9 @@ def test_all_is_measured(tmp_path: Path) -> None:
     """Each row has a reading in its last column."""
     bench = Bench(tmp_path, lambda _: None, share=0.01)
     tables = [
-        pool_costs.growth(bench, 3),
+        pool_costs.measure_growth(bench, 3),
         pool_costs.measure_fill(bench, (400,)),
-        pool_costs.pauses(bench, (400,)),
+        pool_costs.measure_pauses(bench, (400,)),
     ]
 
     assert [] == [row.text for table in tables for row in table.rows if row.values[-1] is None]

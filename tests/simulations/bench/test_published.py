@@ -6,7 +6,7 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from simulations.bench.published import BENCHMARKS, SCALE, benchmarks_page, scale_page
+from simulations.bench.published import BENCHMARKS_PAGE, SCALE_PAGE, benchmarks_page, scale_page
 from simulations.bench.results import BenchmarkRun, FleetRun, Results, Row, Table
 from simulations.bench.scale_tables import scale_tables
 
@@ -19,15 +19,15 @@ def test_the_benchmarks_are_those_of_their_file() -> None:
     text = benchmarks_page([*Results(PAGE.with_suffix(".json"), BenchmarkRun)])
 
     assert text == PAGE.read_text()
-    assert text.count("\n- ") == len(BENCHMARKS.headlines)
-    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in BENCHMARKS.excerpts)
+    assert text.count("\n- ") == len(BENCHMARKS_PAGE.headlines)
+    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in BENCHMARKS_PAGE.excerpts)
 
 
 def test_the_scale_page_is_that_of_its_file() -> None:
     """The scale page matches its results file, and is a single table with all expected rows."""
     runs = [*Results(PAGE.with_name("scale.json"), FleetRun)]
     text = scale_page([*scale_tables(runs)], {run.commit for run in runs})
-    (excerpt,) = SCALE.excerpts
+    (excerpt,) = SCALE_PAGE.excerpts
 
     assert text == PAGE.with_name("scale.md").read_text()
     assert text.count("\n| ") == 2 + len(excerpt.rows)

@@ -52,7 +52,7 @@ def test_slow_nodes_are_slow(fleet: Fleet) -> None:
     """Three tenths of the nodes, rounded up, delay some packets by seconds. The others delay none."""
     slowed(fleet, Random(1), 1.0)
 
-    drawn = [[host.delayed() for _ in range(1000)] for host in fleet.running()]
+    drawn = [[host.next_delay_s() for _ in range(1000)] for host in fleet.running()]
     late = [sum(delay_s >= 0.5 for delay_s in delays_s) for delays_s in drawn]
     assert sorted(map(bool, late)) == [False] * 8 + [True] * 4
     assert all(50 < count < 200 for count in late if count)

@@ -45,20 +45,26 @@ class BackupClaimer(RecordClaimer):
         pools: The cluster's pools, with their holds.
         node_blocks: The node that has each block of the `per_node` pools. If it has no entries for a pool, a
             dry run assumes that each address is in the right node's block.
-        chosen: The nodes specified with `--node`. Their keys are moved back from other members.
+        selected_nodes: The nodes specified with `--node`. Their keys are moved back from other members.
         dry_run: Whether to only predict the results, without claiming anything.
     """
 
     def __init__(
-        self, members: Members, pools: Pools, node_blocks: Blocks, chosen: Collection[str], *, dry_run: bool
+        self,
+        members: Members,
+        pools: Pools,
+        node_blocks: Blocks,
+        selected_nodes: Collection[str],
+        *,
+        dry_run: bool,
     ) -> None:
         super().__init__(members.local, pools, members.running, dry_run=dry_run)
         self._members = members
         self._index = pools
         self._blocks = node_blocks
         self._pools_with_blocks = {name for name, _, _ in node_blocks}
-        self._chosen = chosen
-        self._moving: list[AllocationRecord] = []
+        self._selected_nodes = selected_nodes
+        self._to_release: list[AllocationRecord] = []
         """The existing allocations to release first, because they will be claimed on another member."""
 
     def node_for(self, record: AllocationRecord) -> str:
@@ -78,38 +84,46 @@ class BackupClaimer(RecordClaimer):
             if record.node in members.names and record.node not in members.unavailable:
                 return record.node
             return self.node
-        holders = (self._block_holder(record.network, address) for address in record.addresses)
-        holder = next(filter(None, holders), "")
+        block_nodes = (self._node_with_block(record.network, address) for address in record.addresses)
+        block_node = next(filter(None, block_nodes), "")
         if record.node in members.names:
-            return holder if holder == self.node and record.node in self._chosen else record.node
-        if any(self._per_node_pool(record.network, each) for each in record.addresses):
+            return (
+                block_node if block_node == self.node and record.node in self._selected_nodes else record.node
+            )
+        if any(self._per_node_pool(record.network, address) for address in record.addresses):
             owners = (name for (name, _), _ in self._owners_of(record.network, record.addresses[0]))
-            return holder or next(owners, self.node)
+            return block_node or next(owners, self.node)
         return self.node
 
-    def _compare_node(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:
+    def _compare_node(self, record: AllocationRecord, allocation: AllocationRecord) -> Result | None:
         """
         Returns the result for a record that already exists, depending on which node has it.
 
         Returns None if the allocation is on the wrong node and will be moved, in which case the record must
         be claimed again.
         """
-        if record.unique_name or record.node not in self._members.names or held.node == self.node_for(record):
+        if (
+            record.unique_name
+            or record.node not in self._members.names
+            or allocation.node == self.node_for(record)
+        ):
             return Result.present()
-        if record.node not in self._chosen:
+        if record.node not in self._selected_nodes:
             detail = (
-                f"the key is on {held.node}, so clients on {record.node} would get other addresses. "
+                f"the key is on {allocation.node}, so clients on {record.node} would get other addresses. "
                 f"To move it, restore with --node {record.node}"
             )
             return Result.failed(Reason.CONFLICT, detail)
         if not self._members.has_quorum:
             # A move releases the key first. Only a hold, which needs a quorum, stops other clients from
             # getting its addresses in the meantime.
-            detail = f"moving the key from {held.node} needs a quorum of the electors. Run weaveipam check"
+            detail = (
+                f"moving the key from {allocation.node} needs a quorum of the electors. Run weaveipam check"
+            )
             return Result.failed(Reason.NOT_READY, detail)
         failure = self._check(record)
         if failure is None:
-            self._moving.append(held)
+            self._to_release.append(allocation)
         return failure
 
     def _check(self, record: AllocationRecord) -> Result | None:
@@ -129,23 +143,27 @@ class BackupClaimer(RecordClaimer):
 
     def _check_blocks(self, record: AllocationRecord, target: str) -> Result | None:
         """Returns a failure if a `per_node` pool cannot serve a record on the `target` node."""
-        for each in record.addresses:
-            pool = self._per_node_pool(record.network, each)
+        for address in record.addresses:
+            pool = self._per_node_pool(record.network, address)
             if pool is None:
                 continue
             if record.unique_name:
                 return Result.failed(
                     Reason.INVALID, f"pool {pool.name} has per_node, so it cannot keep names"
                 )
-            holder = self._block_holder(record.network, each)
+            block_node = self._node_with_block(record.network, address)
             # If the record's node is gone and no node has this block, `node_for` has chosen the member that
             # took over the address, so the claim can succeed there.
-            is_heir = not (holder or pool.pod_cidr or record.node in self._members.names)
-            if holder == target or is_heir or (self._dry_run and pool.name not in self._pools_with_blocks):
+            has_taken_over = not (block_node or pool.pod_cidr or record.node in self._members.names)
+            if (
+                block_node == target
+                or has_taken_over
+                or (self._dry_run and pool.name not in self._pools_with_blocks)
+            ):
                 continue
-            detail = f"{each} is not in the block that {record.node or target} has of pool {pool.name}"
-            if holder:
-                detail += f". To move the key to {holder}, restore there with --node {record.node}"
+            detail = f"{address} is not in the block that {record.node or target} has of pool {pool.name}"
+            if block_node:
+                detail += f". To move the key to {block_node}, restore there with --node {record.node}"
             return Result.failed(Reason.INVALID, detail)
         return None
 
@@ -160,18 +178,18 @@ class BackupClaimer(RecordClaimer):
             return Result.failed(Reason.INVALID, str(error))
         return Result.failed(queries.reason, queries.detail) if isinstance(queries, Refusal) else None
 
-    def _per_node_pool(self, network: str, each: RecordedRange) -> Pool | None:
+    def _per_node_pool(self, network: str, address: RecordedRange) -> Pool | None:
         """Returns the pool that contains an address if the pool has `per_node` blocks, otherwise None."""
-        found = self._find_pool(network, each) if self._index.per_node_pools else None
-        return found[0] if found and block_size(found[0], each.family) else None
+        location = self._find_pool(network, address) if self._index.per_node_pools else None
+        return location[0] if location and block_size(location[0], address.family) else None
 
-    def _block_holder(self, network: str, each: RecordedRange) -> str:
+    def _node_with_block(self, network: str, address: RecordedRange) -> str:
         """Returns the node whose block of a `per_node` pool contains an address, or an empty string."""
-        if (pool := self._per_node_pool(network, each)) is None:
+        if (pool := self._per_node_pool(network, address)) is None:
             return ""
-        size = block_size(pool, each.family)
+        size = block_size(pool, address.family)
         return self._blocks.get(
-            (pool.name, RingId(network, each.family), each.range.start // size * size), ""
+            (pool.name, RingId(network, address.family), address.range.start // size * size), ""
         )
 
     def _send(
@@ -180,10 +198,14 @@ class BackupClaimer(RecordClaimer):
         """Releases the keys that are moving, and then sends the claims to their nodes."""
         from weaveipam.cli.records.concurrent_claims import restore_claims  # noqa: PLC0415 - slow to import
 
-        for held in self._moving:
-            target = target_of("cluster", "allocations", held.key, network=held.network, node=held.node)
+        for allocation in self._to_release:
+            target = target_of(
+                "cluster", "allocations", allocation.key, network=allocation.network, node=allocation.node
+            )
             if ask("DELETE", target)["unanswered"]:
-                raise Failure(f"no response from {held.node}", "repeat the command to finish the restore")
+                raise Failure(
+                    f"no response from {allocation.node}", "repeat the command to finish the restore"
+                )
         prefetches = [*self._prefetches(records, existing), *self._split_block_prefetches(records)]
         return restore_claims([self._claim(record) for record in records], prefetches)
 
@@ -196,11 +218,11 @@ class BackupClaimer(RecordClaimer):
         """
         if pool.per_node:
             return []
-        reserved = (RecordedRange(part.family, each, "") for each in part.reserved)
+        reserved = (RecordedRange(part.family, span, "") for span in part.reserved)
         return [
             piece
-            for each in reserved
-            for (name, _), piece in self._owners_of(pool.network, each)
+            for span in reserved
+            for (name, _), piece in self._owners_of(pool.network, span)
             if name != node
         ]
 
@@ -215,10 +237,10 @@ class BackupClaimer(RecordClaimer):
         """
         for record in records:
             first, node = record.addresses[0], self.node_for(record)
-            runs = self._owners_of(record.network, first) if first.range.size > 1 else []
-            if len(runs) <= 1:
+            owned_parts = self._owners_of(record.network, first) if first.range.size > 1 else []
+            if len(owned_parts) <= 1:
                 continue
-            for (owner, _), piece in runs:
+            for (owner, _), piece in owned_parts:
                 if owner == node:
                     continue
                 for block in blocks(piece):

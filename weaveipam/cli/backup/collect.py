@@ -14,7 +14,7 @@ from weaveipam import __version__
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.cluster_requests import names_of
 from weaveipam.cli.common import Failure, ask
-from weaveipam.cli.records.listing import LIST_WAIT_S, Holders, list_records
+from weaveipam.cli.records.listing import LIST_WAIT_S, AllocationIndex, list_records
 from weaveipam.client.silent_members import advice_for
 from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.keys import is_node_key
@@ -46,7 +46,7 @@ def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
     records = [
         record
         for record in (merge_passes(replicas, live) if replicas else live)
-        if all(each.pool in names for each in record.addresses)  # otherwise it was released since
+        if all(address.pool in names for address in record.addresses)  # otherwise it was released since
     ]
     return Backup(created, cluster_id, __version__, networks, pools, records, unreachable)
 
@@ -60,7 +60,7 @@ def merge_passes(
     The second listing is newer, so a record from the first is included only if the second has no record with
     the same key or addresses.
     """
-    second_pass = Holders(second)
+    second_pass = AllocationIndex(second)
     missed = (
         record
         for record in first
@@ -75,14 +75,14 @@ def merge_passes(
 
 def _list_durable(*, from_replicas: bool) -> tuple[list[AllocationRecord], list[str]]:
     """Returns the records that belong in a backup, and the names of the members that did not respond."""
-    records, unanswered = list_records(_durable_part)
+    records, unanswered = list_records(_record_to_store)
     if unanswered and not from_replicas:
         raise Failure(
             f"the backup would be incomplete, because these members did not respond: {names_of(unanswered)}",
             "nothing was written. To take their allocations from the electors' replicas, add --from-replicas",
             f"otherwise, {advice_for(unanswered)}",
         )
-    return [*filter(None, map(_durable_part, records))], sorted({member["name"] for member in unanswered})
+    return [*filter(None, map(_record_to_store, records))], sorted({member["name"] for member in unanswered})
 
 
 def _list_replicas(node: str) -> list[AllocationRecord]:
@@ -91,7 +91,7 @@ def _list_replicas(node: str) -> list[AllocationRecord]:
     return read_records(ask("GET", target, waits_s=REPLICAS_WAIT_S))
 
 
-def _durable_part(record: AllocationRecord) -> AllocationRecord | None:
+def _record_to_store(record: AllocationRecord) -> AllocationRecord | None:
     """
     Returns what a backup should store for an allocation, or None if it should store nothing.
 

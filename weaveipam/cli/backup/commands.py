@@ -142,9 +142,9 @@ def restore(
     status is then 1. FILE can be - for standard input.
     """
     contents = _read(file)
-    known = {record.node for record in contents.allocations}
-    for node in sorted(set(nodes) - known):
-        others = listed(sorted(known)) or "none"
+    backup_nodes = {record.node for record in contents.allocations}
+    for node in sorted(set(nodes) - backup_nodes):
+        others = listed(sorted(backup_nodes)) or "none"
         note(f"the backup has no allocations of node {node}. Nodes with allocations: {others}")
     restoration = restore_backup(
         contents, nodes, replace_pools=replace_pools, dry_run=dry_run, timeout_s=timeout
@@ -223,8 +223,8 @@ def _show(contents: Backup, restoration: Restoration, *, dry_run: bool) -> None:
     }
     counts = {}
     for kind, entries in results.items():
-        found = Counter(result.outcome for result in entries)
-        counts[kind] = {str(outcome): found[outcome] for outcome in Outcome}
+        outcomes = Counter(result.outcome for result in entries)
+        counts[kind] = {str(outcome): outcomes[outcome] for outcome in Outcome}
     conflicts = [
         *(_row("network", name, result) for name, result in restoration.networks.items() if result.reason),
         *(_row("pool", name, result) for name, result in restoration.pools.results.items() if result.reason),
@@ -236,7 +236,7 @@ def _show(contents: Backup, restoration: Restoration, *, dry_run: bool) -> None:
     ]
     pools = restoration.pools.pools
     changes = [_pool_row(pools[name], action) for name, action in restoration.pools.actions.items()]
-    holds = {pool.name: [format_range(*each) for each in hold] for pool in pools if (hold := hold_of(pool))}
+    holds = {pool.name: [format_range(*span) for span in hold] for pool in pools if (hold := hold_of(pool))}
     facts = {"backup": f"cluster {contents.cluster_id}, taken {contents.created}"}
     if dry_run:
         facts["dry run"] = "nothing was changed"

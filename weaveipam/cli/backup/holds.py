@@ -36,9 +36,9 @@ class Addresses:
     def of(cls, records: Iterable[AllocationRecord]) -> Addresses:
         """Returns the set of all addresses in the records."""
         return cls(
-            (RingId(record.network, each.family), each.range)
+            (RingId(record.network, address.family), address.range)
             for record in records
-            for each in record.addresses
+            for address in record.addresses
         )
 
     def within(self, network: str, family: Family, addresses: Range) -> tuple[Range, ...]:
@@ -46,7 +46,7 @@ class Addresses:
         return meeting(self._by_ring.get(RingId(network, family), ()), addresses)
 
 
-def widened_hold(
+def hold_during_restore(
     pool: Pool, missing: Addresses, nested: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """
@@ -61,13 +61,13 @@ def widened_hold(
     # Nodes avoid blocks that are entirely reserved, so gaps would change which node gets which block.
     gap_max = GAP_MAX if with_gaps and not pool.per_node else 0
     for part in pool.ranges:
-        wanted = join_ranges(
+        added = join_ranges(
             missing.within(pool.network, part.family, part.range), gap_max, ranges_per_part(pool)
         )
-        yield from ((part.family, each) for each in union((*held_in(part), *wanted, *nested)))
+        yield from ((part.family, span) for span in union((*held_in(part), *added, *nested)))
 
 
-def narrowed_hold(
+def hold_after_restore(
     pool: Pool, backup: Addresses, missing: Addresses, nested: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """
@@ -81,14 +81,16 @@ def narrowed_hold(
         with_gaps: Whether to also remove the gaps between the backup's addresses.
     """
     for part in pool.ranges:
-        if not (held := held_in(part)):
+        if not (current_hold := held_in(part)):
             continue
-        pieces = union((*part.reserved, *part.excluded))
-        found = (backup.within(pool.network, part.family, piece) for piece in pieces)
+        unavailable = union((*part.reserved, *part.excluded))
+        backup_spans = (backup.within(pool.network, part.family, piece) for piece in unavailable)
         # In each contiguous range of reserved or excluded addresses, lift the hold from the backup's first
         # address to its last, so that the gaps between them are freed too.
         if with_gaps:
-            found = ((Range(each[0].start, each[-1].stop),) for each in found if each)
-        spans = union((*chain.from_iterable(found), *nested))
-        kept = join_ranges(missing.within(pool.network, part.family, part.range), 0, ranges_per_part(pool))
-        yield from ((part.family, each) for each in subtract(held, subtract(spans, kept)))
+            backup_spans = ((Range(span[0].start, span[-1].stop),) for span in backup_spans if span)
+        to_lift = union((*chain.from_iterable(backup_spans), *nested))
+        still_missing = join_ranges(
+            missing.within(pool.network, part.family, part.range), 0, ranges_per_part(pool)
+        )
+        yield from ((part.family, span) for span in subtract(current_hold, subtract(to_lift, still_missing)))

@@ -57,13 +57,16 @@ def recorded_blocks(pool: Pool, records: Iterable[AllocationRecord]) -> list[Hel
             if size and any(area.covers(addresses) for area in ranges_of(pool, family)):
                 start = addresses.start // size * size
                 counts[HeldBlock(record.node, family, Range(start, start + size))] += 1
-    chosen: dict[tuple[str, Family], HeldBlock] = {}
-    taken: set[tuple[Family, Range]] = set()
+    blocks_by_node: dict[tuple[str, Family], HeldBlock] = {}
+    assigned_blocks: set[tuple[Family, Range]] = set()
     for block in sorted(counts, key=lambda block: (-counts[block], block)):
-        if (block.node, block.family) not in chosen and (block.family, block.range) not in taken:
-            chosen[block.node, block.family] = block
-            taken.add((block.family, block.range))
-    return list(chosen.values())
+        if (block.node, block.family) not in blocks_by_node and (
+            block.family,
+            block.range,
+        ) not in assigned_blocks:
+            blocks_by_node[block.node, block.family] = block
+            assigned_blocks.add((block.family, block.range))
+    return list(blocks_by_node.values())
 
 
 def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
@@ -74,28 +77,33 @@ def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
     block again. The other nodes, in the order of their names, get the lowest usable blocks. The former blocks
     of nodes that are not in `nodes` are used last.
     """
-    found: Blocks = {}
+    blocks: Blocks = {}
     for pool in pools:
         for node_block in pool.per_node:
             ring = RingId(pool.network, node_block.family)
             size = 1 << (node_block.family.bits - node_block.prefix_length)
             parts = [part for part in pool.ranges if part.family is ring.family]
             free = (
-                each for part in parts for each in subtract([part.range], (*part.excluded, *part.reserved))
+                block for part in parts for block in subtract([part.range], (*part.excluded, *part.reserved))
             )
             starts = (
                 start
-                for each in usable_blocks(free, node_block)
-                for start in range(each.start, each.stop, size)
+                for block in usable_blocks(free, node_block)
+                for start in range(block.start, block.stop, size)
             )
-            held = {each.range.start: each.node for each in pool.held_blocks if each.family is ring.family}
-            chosen = {start: node for start, node in held.items() if node in nodes}
-            spare = chain(
-                (start for start in starts if start not in held), sorted(held.keys() - chosen.keys())
+            former_nodes = {
+                block.range.start: block.node for block in pool.held_blocks if block.family is ring.family
+            }
+            nodes_by_start = {start: node for start, node in former_nodes.items() if node in nodes}
+            spare_starts = chain(
+                (start for start in starts if start not in former_nodes),
+                sorted(former_nodes.keys() - nodes_by_start.keys()),
             )
-            chosen |= dict(zip(spare, sorted({*nodes} - {*chosen.values()}), strict=False))
-            found |= {(pool.name, ring, start): node for start, node in chosen.items()}
-    return found
+            nodes_by_start |= dict(
+                zip(spare_starts, sorted({*nodes} - {*nodes_by_start.values()}), strict=False)
+            )
+            blocks |= {(pool.name, ring, start): node for start, node in nodes_by_start.items()}
+    return blocks
 
 
 def read_blocks(expected: int = 0, of_pools: Sequence[str] = ()) -> Blocks:
@@ -107,12 +115,12 @@ def read_blocks(expected: int = 0, of_pools: Sequence[str] = ()) -> Blocks:
     """
     deadline = time.monotonic() + BLOCK_WAIT_S
     while True:
-        found: Blocks = {
+        blocks: Blocks = {
             (pool["name"], RingId(pool["network"], family), block.start): node
             for pool in ask("GET", "/v1/pools")
             for node, texts in (pool["blocks"] or {}).items()
             for family, block in map(parse_range, texts)
         }
-        if sum(name in of_pools for name, _, _ in found) >= expected or time.monotonic() > deadline:
-            return found
+        if sum(name in of_pools for name, _, _ in blocks) >= expected or time.monotonic() > deadline:
+            return blocks
         time.sleep(POLL_S)

@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_range, parse_range
 from weaveipam.cli.backup.file import Backup
-from weaveipam.cli.backup.holds import Addresses, narrowed_hold, widened_hold
+from weaveipam.cli.backup.holds import Addresses, hold_after_restore, hold_during_restore
 from weaveipam.cli.backup.node_blocks import recorded_blocks
 from weaveipam.cli.common import Refused, ask, ask_entries, ask_with_consensus, note
 from weaveipam.cli.output import StepCounter
@@ -94,20 +94,20 @@ class PoolRestorer:
         """Puts a hold on the `missing` addresses in all pools, and creates or replaces the backup's pools."""
         definitions, self._records = backup.pools, backup.allocations
         self._with_gaps = not backup.is_partial
-        wanted = [(parse_pool(definition), definition) for definition in definitions]
-        for pool in (pool for pool, _ in wanted if pool.kind):
+        backup_pools = [(parse_pool(definition), definition) for definition in definitions]
+        for pool in (pool for pool, _ in backup_pools if pool.kind):
             self._nested.add(pool.ranges[0].family, pool.ranges[0].range, pool)
         for pool in self.pools.listed:  # existing pools come first, because they are serving clients
             self._set_hold(
                 pool,
-                widened_hold(
+                hold_during_restore(
                     pool, missing, self._nested_ranges(pool, only_missing=True), with_gaps=self._with_gaps
                 ),
             )
         progress = StepCounter(f"of {len(definitions)} pools")
         # The order matters: replacing an existing pool can free addresses that a new pool needs, and a nested
         # pool can be created only after its parent.
-        for pool, definition in sorted(wanted, key=lambda pair: self._sort_key(pair[0])):
+        for pool, definition in sorted(backup_pools, key=lambda pair: self._sort_key(pair[0])):
             try:
                 self.results[pool.name] = self._restore(pool, definition, missing)
             except Refused as refused:
@@ -121,7 +121,7 @@ class PoolRestorer:
         for pool in self.pools.listed:
             self._set_hold(
                 pool,
-                narrowed_hold(
+                hold_after_restore(
                     pool,
                     backup,
                     missing,
@@ -149,13 +149,13 @@ class PoolRestorer:
             if not (only_missing and other.name in self.pools)
         ]
 
-    def _restore(self, wanted: Pool, definition: Definition, missing: Addresses) -> Result:
+    def _restore(self, backup_pool: Pool, definition: Definition, missing: Addresses) -> Result:
         """Creates or replaces one pool of the backup, with a hold on its `missing` addresses."""
-        name = wanted.name
+        name = backup_pool.name
         current = self.pools[name] if name in self.pools else None  # noqa: SIM401 - not a dict
         method, path, body = "POST", "/v1/pools", definition
         if current is not None:
-            if not (differences := _differences(current, wanted)):
+            if not (differences := _differences(current, backup_pool)):
                 return Result.present()
             if not (self._overwrite or current.label(RESTORING_LABEL)):
                 detail = (
@@ -167,28 +167,28 @@ class PoolRestorer:
             method, path = "PUT", path_of("v1", "pools", name)
             body = {"network": DEFAULT_NETWORK, "disabled": False, **definition}
         try:
-            pool = wanted if current is None else apply_replacement(current, body)
+            pool = backup_pool if current is None else apply_replacement(current, body)
         except ValueError as error:
             return Result.failed(Reason.INVALID, "; ".join(str(error).splitlines()))
         pool = with_hold(
             pool,
-            widened_hold(
+            hold_during_restore(
                 pool, missing, self._nested_ranges(pool, only_missing=True), with_gaps=self._with_gaps
             ),
         )
         self._write(current, pool, method, path, body)
         self.actions[name] = "create" if current is None else "replace"
-        if differences := _differences(pool, wanted):
+        if differences := _differences(pool, backup_pool):
             detail = f"the pool has kept its {differences}. Use weaveipam pool change {name}"
             return Result.failed(Reason.CONFLICT, detail)
         return Result.restored()
 
     def _set_hold(self, pool: Pool, hold: Iterable[tuple[Family, Range]]) -> None:
-        wanted = with_hold(pool, hold)
-        if wanted == pool:
+        updated = with_hold(pool, hold)
+        if updated == pool:
             return
         if self._has_quorum:
-            self._write(pool, wanted, "PATCH", path_of("v1", "pools", pool.name), {})
+            self._write(pool, updated, "PATCH", path_of("v1", "pools", pool.name), {})
         else:
             note(f"there is no quorum, so the addresses that pool {pool.name} holds cannot be changed")
 
@@ -199,10 +199,12 @@ class PoolRestorer:
         The request also carries the pool's hold and, for a `per_node` pool, the block that each node had
         according to the backup.
         """
-        hold = [format_range(*held) for held in hold_of(pool)]
+        hold = [format_range(*span) for span in hold_of(pool)]
         pool = with_held_blocks(pool, recorded_blocks(pool, self._records))
         body = {**body, "hold": hold}
-        if blocks := [f"{each.node}={format_range(each.family, each.range)}" for each in pool.held_blocks]:
+        if blocks := [
+            f"{block.node}={format_range(block.family, block.range)}" for block in pool.held_blocks
+        ]:
             body = {**body, "held_blocks": blocks}
         self._send(ChangePool(pool.name, current, pool), method, path, body)
         changes = [PoolDifference(pool.name, current, pool)]
@@ -225,9 +227,10 @@ class PoolRestorer:
 
 
 def _read_pools() -> Pools:
-    found = sorted(ask("GET", "/v1/pools"), key=lambda pool: pool["name"])
+    entries = sorted(ask("GET", "/v1/pools"), key=lambda pool: pool["name"])
     return Pools(
-        (with_hold(parse_pool(entry["definition"]), map(parse_range, entry["hold"])) for entry in found), 0.0
+        (with_hold(parse_pool(entry["definition"]), map(parse_range, entry["hold"])) for entry in entries),
+        0.0,
     )
 
 
@@ -246,7 +249,7 @@ def _failure(refused: Refused) -> Result:
     return Result.failed(refused.reason, refused.detail)
 
 
-def _differences(one: Pool, other: Pool) -> str:
+def _differences(first: Pool, second: Pool) -> str:
     """Returns the names of the settings in which two pools differ, separated by commas."""
-    left, right = pool_table(one), pool_table(other)
+    left, right = pool_table(first), pool_table(second)
     return ", ".join(sorted(key for key in left.keys() | right.keys() if left.get(key) != right.get(key)))

@@ -30,7 +30,7 @@ from weaveipam.cli.backup.pools import PoolRestorer
 from weaveipam.cli.cluster_requests import require_current_pools
 from weaveipam.cli.common import note, require_daemon
 from weaveipam.cli.records.claimer import keys_of
-from weaveipam.cli.records.listing import Holders, list_reachable, ready_status
+from weaveipam.cli.records.listing import AllocationIndex, list_reachable, ready_status
 from weaveipam.cli.records.results import Outcome, Result
 from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
@@ -68,34 +68,36 @@ def restore_backup(
         require_current_pools(timeout_s)
     members = read_members(status["name"])
     is_rebuilt = status["cluster_id"] != backup.cluster_id
-    chosen = [record for record in backup.allocations if not nodes or record.node in nodes]
-    others = [record for record in backup.allocations if nodes and record.node not in nodes]
-    everything = Addresses.of(backup.allocations)
-    existing = _list_related(backup.allocations, everything)
-    holders = Holders(existing)
+    selected = [record for record in backup.allocations if not nodes or record.node in nodes]
+    unselected = [record for record in backup.allocations if nodes and record.node not in nodes]
+    all_addresses = Addresses.of(backup.allocations)
+    existing = _list_related(backup.allocations, all_addresses)
+    index = AllocationIndex(existing)
 
     def is_missing(record: AllocationRecord) -> bool:
-        return _is_missing(record, holders, is_rebuilt=is_rebuilt, may_move=record.node in nodes)
+        return _is_missing(record, index, is_rebuilt=is_rebuilt, must_be_on_own_node=record.node in nodes)
 
-    missing, missing_elsewhere = list(map(is_missing, chosen)), list(filter(is_missing, others))
-    to_hold = [record for record, was_missing in zip(chosen, missing, strict=True) if was_missing]
+    missing_flags, missing_unselected = list(map(is_missing, selected)), list(filter(is_missing, unselected))
+    missing_selected = [
+        record for record, was_missing in zip(selected, missing_flags, strict=True) if was_missing
+    ]
     restorer = PoolRestorer(
         overwrite=replace_pools, dry_run=dry_run, has_quorum=members.has_quorum, timeout_s=timeout_s
     )
     networks = restorer.create_networks(backup.networks)
     # In the backup's own cluster, the missing keys of other nodes were probably released on purpose.
-    restorer.prepare(backup, Addresses.of([*to_hold, *(missing_elsewhere if is_rebuilt else ())]))
-    blocks = _node_blocks(restorer, members, dry_run=dry_run)
+    restorer.prepare(backup, Addresses.of([*missing_selected, *(missing_unselected if is_rebuilt else ())]))
+    blocks = _determine_node_blocks(restorer, members, dry_run=dry_run)
     claimer = BackupClaimer(members, restorer.pools, blocks, nodes, dry_run=dry_run)
-    claimed = claimer.claim_all(chosen, existing)
+    results = claimer.claim_all(selected, existing)
     failed = [
         allocation
-        for (allocation, result), was_missing in zip(claimed, missing, strict=True)
+        for (allocation, result), was_missing in zip(results, missing_flags, strict=True)
         if was_missing and result.reason
     ]
-    restorer.finish(everything, Addresses.of([*failed, *missing_elsewhere]))
-    _note_moved_keys(claimed, claimer, dry_run=dry_run)
-    return Restoration(networks, restorer, claimed)
+    restorer.finish(all_addresses, Addresses.of([*failed, *missing_unselected]))
+    _warn_about_moved_keys(results, claimer, dry_run=dry_run)
+    return Restoration(networks, restorer, results)
 
 
 def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> list[AllocationRecord]:
@@ -107,19 +109,27 @@ def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> 
     """
     names = {text for record in records for text in (record.key, record.unique_name) if text}
 
-    def is_related(held: AllocationRecord) -> bool:
+    def is_related(allocation: AllocationRecord) -> bool:
         # A key that was renamed to avoid a collision has the form `KEY of NODE`.
-        if held.key in names or held.unique_name in names or held.key.rpartition(" of ")[0] in names:
+        if (
+            allocation.key in names
+            or allocation.unique_name in names
+            or allocation.key.rpartition(" of ")[0] in names
+        ):
             return True
         return any(
-            addresses.within(held.network, family, Range(max(0, each.start - GAP_MAX), each.stop + GAP_MAX))
-            for family, each, _ in held.addresses
+            addresses.within(
+                allocation.network, family, Range(max(0, span.start - GAP_MAX), span.stop + GAP_MAX)
+            )
+            for family, span, _ in allocation.addresses
         )
 
     return list_reachable(is_related)
 
 
-def _is_missing(record: AllocationRecord, holders: Holders, *, is_rebuilt: bool, may_move: bool) -> bool:
+def _is_missing(
+    record: AllocationRecord, index: AllocationIndex, *, is_rebuilt: bool, must_be_on_own_node: bool
+) -> bool:
     """
     Returns whether a record is missing from the cluster, so that its addresses need a hold.
 
@@ -130,38 +140,37 @@ def _is_missing(record: AllocationRecord, holders: Holders, *, is_rebuilt: bool,
     `must_be_on_own_node` is set if the user has specified the record's node with `--node`. The record then
     also counts as missing if its key is on another node, because the restore will move the key back.
     """
-    users = holders.of_addresses(record)
-    for held in users:
-        if (held.ranges, held.unique_name) == (record.ranges, record.unique_name):
+    overlapping = index.of_addresses(record)
+    for allocation in overlapping:
+        if (allocation.ranges, allocation.unique_name) == (record.ranges, record.unique_name):
             if record.unique_name:
                 return False
-            if held.key in keys_of(record):
-                return may_move and held.node != record.node
-    return is_rebuilt or not (users or holders.of_key(record, record.node))
+            if allocation.key in keys_of(record):
+                return must_be_on_own_node and allocation.node != record.node
+    return is_rebuilt or not (overlapping or index.of_key(record, record.node))
 
 
-def _node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> Blocks:
+def _determine_node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> Blocks:
     """
     Returns which node has which block, for the pools that assign one block to each node (`per_node`).
 
     If the restore has just created such a pool, this waits until the nodes have claimed their blocks. A dry
     run predicts the blocks instead.
     """
-    if not restorer.pools.per_node_pools:
+    per_node_pools = restorer.pools.per_node_pools
+    if not per_node_pools:
         return {}
-    new = [
-        restorer.pools[name]
-        for name in sorted(restorer.pools.per_node_pools)
-        if restorer.actions.get(name) == "create"
+    new_pools = [
+        restorer.pools[name] for name in sorted(per_node_pools) if restorer.actions.get(name) == "create"
     ]
     nodes = [name for name, _ in members.running]
     if dry_run:
-        return read_blocks() | predict_blocks(filter(is_predictable, new), nodes)
-    return read_blocks(len(predict_blocks(new, nodes)), [pool.name for pool in new])
+        return read_blocks() | predict_blocks(filter(is_predictable, new_pools), nodes)
+    return read_blocks(len(predict_blocks(new_pools, nodes)), [pool.name for pool in new_pools])
 
 
-def _note_moved_keys(
-    claimed: Sequence[tuple[AllocationRecord, Result]], claimer: BackupClaimer, *, dry_run: bool
+def _warn_about_moved_keys(
+    results: Sequence[tuple[AllocationRecord, Result]], claimer: BackupClaimer, *, dry_run: bool
 ) -> None:
     """
     Warns about keys that were restored on a node other than their original one.
@@ -170,7 +179,7 @@ def _note_moved_keys(
     """
     moves = [
         (record.node, target)
-        for record, result in claimed
+        for record, result in results
         if result.outcome is Outcome.RESTORED and not record.unique_name
         if record.node not in {"", target := claimer.node_for(record)}
     ]

@@ -45,7 +45,7 @@ class RangeUse(NamedTuple):
     node: str
 
 
-def member_problems(checked: Mapping[str, Any], local_name: str = "") -> Iterator[Problem]:
+def member_problems(cluster_check: Mapping[str, Any], local_name: str = "") -> Iterator[Problem]:
     """
     Yields the problems in a cluster check that the daemon named `local_name` has performed.
 
@@ -54,51 +54,59 @@ def member_problems(checked: Mapping[str, Any], local_name: str = "") -> Iterato
     report that. To avoid repetition, only the local daemon's version of this problem is yielded.
     """
     # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
-    found = [*map(finding_problem, checked.get("findings", ()))]
-    if not any(problem["kind"] == "no-answer" for problem in found):
-        found += _summarize_silent_reports(local_name, checked)
-    named = {name for problem in found if problem["kind"] == "no-answer" for name in problem["nodes"]}
-    yield from found
-    yield from silent_problems(member for member in checked["unanswered"] if member["name"] not in named)
-    reported: dict[tuple[str, str], list[str]] = {}
-    for member in checked["members"]:
+    findings = [*map(finding_problem, cluster_check.get("findings", ()))]
+    if not any(problem["kind"] == "no-answer" for problem in findings):
+        findings += _summarize_silent_reports(local_name, cluster_check)
+    covered_nodes = {
+        name for problem in findings if problem["kind"] == "no-answer" for name in problem["nodes"]
+    }
+    yield from findings
+    yield from silent_problems(
+        member for member in cluster_check["unanswered"] if member["name"] not in covered_nodes
+    )
+    reporters: dict[tuple[str, str], list[str]] = {}
+    for member in cluster_check["members"]:
         for problem in member["problems"]:
             if problem["kind"] not in _SILENT_KINDS:
-                reported.setdefault((problem["kind"], problem["detail"]), []).append(member["name"])
-    yield from (_problem(nodes, kind, detail) for (kind, detail), nodes in reported.items())
-    members = checked["members"]
-    yield from _differences(
+                reporters.setdefault((problem["kind"], problem["detail"]), []).append(member["name"])
+    yield from (_problem(nodes, kind, detail) for (kind, detail), nodes in reporters.items())
+    members = cluster_check["members"]
+    yield from _compare_setting(
         members, "version", lambda member: member["version"], "Run the same release on all nodes."
     )
     for option in sorted({option for member in members for option in member["options"]}):
         advice = f"Start all daemons with the same --{option.replace('_', '-')}."
-        yield from _differences(members, option, lambda member, o=option: member["options"].get(o), advice)
+        yield from _compare_setting(
+            members, option, lambda member, o=option: member["options"].get(o), advice
+        )
     advice = "Configure the same encryption keys on all daemons: see `weaveipam keyring --help`."
-    yield from _differences(members, "keys", lambda member: ",".join(member["keys"]), advice)
+    yield from _compare_setting(members, "keys", lambda member: ",".join(member["keys"]), advice)
     for key in sorted({key for member in members for key in member.get("routes", ())}):
-        using = [member for member in members if key in member.get("routes", ())]
+        members_with_key = [member for member in members if key in member.get("routes", ())]
         advice = f"Set the same {key} in [routes] on all nodes."
-        yield from _differences(using, f"routes.{key}", lambda member, k=key: member["routes"][k], advice)
+        yield from _compare_setting(
+            members_with_key, f"routes.{key}", lambda member, k=key: member["routes"][k], advice
+        )
 
 
-def with_silent_reports(problems: Sequence[Problem], checked: Mapping[str, Any]) -> list[Problem]:
+def with_silent_reports(problems: Sequence[Problem], cluster_check: Mapping[str, Any]) -> list[Problem]:
     """
     Returns `problems` plus one entry for each of the `_SILENT_KINDS` that members have reported.
 
     `member_problems` replaces these reports with a single `no-answer` problem, which suits the table. The
     JSON output needs the original kinds as well, because scripts look for them.
     """
-    found = list(problems)
+    extended = list(problems)
     summary = next((problem for problem in problems if problem["kind"] == "no-answer"), None)
     for kind in _SILENT_KINDS:
         reporters = [
             member["name"]
-            for member in checked.get("members", ())
+            for member in cluster_check.get("members", ())
             if any(problem["kind"] == kind for problem in member["problems"])
         ]
         if reporters and summary and all(problem["kind"] != kind for problem in problems):
-            found.append(_problem(reporters, kind, summary["detail"]))
-    return found
+            extended.append(_problem(reporters, kind, summary["detail"]))
+    return extended
 
 
 def finding_problem(finding: Mapping[str, Any]) -> Problem:
@@ -107,29 +115,31 @@ def finding_problem(finding: Mapping[str, Any]) -> Problem:
     return {**problem, "services": finding["services"]} if finding["services"] else problem
 
 
-def _summarize_silent_reports(local_name: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
+def _summarize_silent_reports(local_name: str, cluster_check: Mapping[str, Any]) -> Iterator[Problem]:
     """Yields at most one problem that replaces all members' reports about silent members."""
-    seen = {
+    reports = {
         member["name"]: problems
-        for member in checked["members"]
+        for member in cluster_check["members"]
         if (problems := [problem for problem in member["problems"] if problem["kind"] in _SILENT_KINDS])
     }
-    dead = list(dict.fromkeys(member["name"] for member in checked["unanswered"] if member.get("advice")))
+    dead = list(
+        dict.fromkeys(member["name"] for member in cluster_check["unanswered"] if member.get("advice"))
+    )
     if dead:
         # COMPAT(0.2.0, stored): a support bundle without `findings` has a separate problem for each owner and
         # ring, so none of them can serve as the summary.
-        if local_name in seen and "findings" in checked:
-            yield _problem(dead, "no-answer", seen[local_name][0]["detail"])
-    elif local_name in seen:
-        yield _problem(list(seen), seen[local_name][0]["kind"], seen[local_name][0]["detail"])
-    elif seen and not checked["unanswered"]:
-        names = short_names(list(seen))
+        if local_name in reports and "findings" in cluster_check:
+            yield _problem(dead, "no-answer", reports[local_name][0]["detail"])
+    elif local_name in reports:
+        yield _problem(list(reports), reports[local_name][0]["kind"], reports[local_name][0]["detail"])
+    elif reports and not cluster_check["unanswered"]:
+        names = short_names(list(reports))
         detail = (
             f"Some members do not respond to {names}, although they all respond to this daemon. "
             f"Run weaveipam members on {names} to see which ones. "
             "If the problem lasts more than a minute, check the network between those nodes."
         )
-        yield _problem(list(seen), next(iter(seen.values()))[0]["kind"], detail)
+        yield _problem(list(reports), next(iter(reports.values()))[0]["kind"], detail)
 
 
 def silent_problems(unanswered: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
@@ -155,11 +165,11 @@ def _advice(member: Mapping[str, Any]) -> str:
     return " " + ". ".join(step[0].upper() + step[1:] for step in steps)
 
 
-def _differences(
-    members: Sequence[Mapping[str, Any]], what: str, value: Any, advice: str
+def _compare_setting(
+    members: Sequence[Mapping[str, Any]], setting: str, value: Any, advice: str
 ) -> Iterator[Problem]:
     """
-    Yields a problem if `value(member)` differs between members. `what` names the compared setting.
+    Yields a problem if `value(member)` differs between members. `setting` names the compared setting.
 
     The affected nodes are those that do not have the most common value.
     """
@@ -168,10 +178,10 @@ def _differences(
         names.setdefault(str(value(member)), []).append(member["name"])
     if len(names) > 1:
         groups = sorted(names.items(), key=lambda group: -len(group[1]))
-        listed = "; ".join(f"{found} on {short_names(nodes)}" for found, nodes in groups)
-        detail = f"The members differ in {what}: {listed}. {advice}"
+        summary = "; ".join(f"{text} on {short_names(nodes)}" for text, nodes in groups)
+        detail = f"The members differ in {setting}: {summary}. {advice}"
         nodes = [name for _, others in groups[1:] for name in others]
-        yield _problem(nodes, f"different-{what.replace('_', '-').replace('.', '-')}", detail)
+        yield _problem(nodes, f"different-{setting.replace('_', '-').replace('.', '-')}", detail)
 
 
 def _problem(nodes: Sequence[str], kind: str, detail: str) -> Problem:
@@ -220,7 +230,7 @@ def with_full_pools(
         if (pool["name"] in for_services or pool["size"] == 1) and not (waiting or pool["unreachable"]):
             continue
         others = [problem for problem in others if problem not in waiting]
-        services = [name for each in waiting for name in each["services"]]
+        services = [name for pending in waiting for name in pending["services"]]
         if services:
             cause += f". These Services are waiting for an address: {short_names(services)}"
         problem = _problem([node["name"] for node in pool["nodes"]], "pool-full", f"{cause}. {remedy}")
@@ -271,8 +281,8 @@ def duplicate_ip_problem(uses: Sequence[RangeUse]) -> Problem:
 def _uses(allocation: Mapping[str, Any]) -> Iterator[RangeUse]:
     for address in allocation["addresses"]:
         text = address["range"]
-        place = allocation["network"], *_parse_bounds(text), text
-        yield RangeUse(*place, allocation["key"], allocation["node"])
+        location = allocation["network"], *_parse_bounds(text), text
+        yield RangeUse(*location, allocation["key"], allocation["node"])
 
 
 def _parse_bounds(text: str) -> tuple[int, str, str]:

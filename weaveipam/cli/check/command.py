@@ -160,7 +160,7 @@ def _describe_nodes(nodes: Sequence[str] | None) -> str | None:
     return nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes"
 
 
-def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
+def _check_all(cluster_check: Mapping[str, Any]) -> list[dict[str, Any]]:
     """
     Returns the problems for `check --all`, given a response from `/v1/cluster/check`.
 
@@ -169,7 +169,9 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
     """
     pools = ask("GET", "/v1/cluster/pools")["pools"]
     definitions = [pool["definition"] for pool in ask("GET", "/v1/pools")]
-    problems = drop_redundant(with_full_pools(member_problems(checked, _own_name()), pools, definitions))
+    problems = drop_redundant(
+        with_full_pools(member_problems(cluster_check, _own_name()), pools, definitions)
+    )
     silent: list[dict[str, Any]] = []
 
     def allocations() -> Iterator[dict[str, Any]]:
@@ -181,30 +183,35 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
 
     try:
         pairs = islice(filter(_still_exist, find_duplicate_ips(allocations())), DUPLICATES_MAX)
-        found = [duplicate_ip_problem(pair) for pair in pairs]
+        duplicates = [duplicate_ip_problem(pair) for pair in pairs]
     except OSError as error:
         raise Failure(
             f"cannot write a temporary file: {error}. Set $TMPDIR to a writable directory"
         ) from None
-    known = {_duplicate_range(problem) for problem in problems}
-    problems += (problem for problem in found if _duplicate_range(problem) not in known)
+    reported_ranges = {_duplicate_range(problem) for problem in problems}
+    problems += (problem for problem in duplicates if _duplicate_range(problem) not in reported_ranges)
     problems += _audit(problems)
-    named = {name for problem in problems if problem["kind"] == "no-answer" for name in problem["nodes"]}
-    return [*problems, *silent_problems(member for member in silent if member["name"] not in named)]
+    covered_nodes = {
+        name for problem in problems if problem["kind"] == "no-answer" for name in problem["nodes"]
+    }
+    return [*problems, *silent_problems(member for member in silent if member["name"] not in covered_nodes)]
 
 
-def _audit(known: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _audit(earlier_problems: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """
     Returns the duplicate and unallocated IPs among the addresses that Kubernetes reports.
 
-    Unallocated IPs are omitted for nodes that have already reported them in `known`, the problems found so
-    far.
+    Unallocated IPs are omitted for nodes that have already reported them in `earlier_problems`.
     """
-    if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in known):
+    if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in earlier_problems):
         return []
-    found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_WAIT_S))
-    reporting = {node for item in known if item["kind"] == "pod-unallocated" for node in item["nodes"]}
-    return [item for item in found if item["kind"] != "unallocated-ip" or reporting.isdisjoint(item["nodes"])]
+    findings = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_WAIT_S))
+    reporting = {
+        node for item in earlier_problems if item["kind"] == "pod-unallocated" for node in item["nodes"]
+    }
+    return [
+        item for item in findings if item["kind"] != "unallocated-ip" or reporting.isdisjoint(item["nodes"])
+    ]
 
 
 def _own_name() -> str:
@@ -226,9 +233,9 @@ def _still_exist(uses: Iterable[RangeUse]) -> bool:
     for use in uses:
         query = query_of(node=use.node, network=use.network, range=use.range)
         response = ask("GET", f"/v1/cluster/allocations{query}")
-        held = {
+        current = {
             (row["key"], address["range"]) for row in response["allocations"] for address in row["addresses"]
         }
-        if (use.key, use.range) not in held and not response["unanswered"]:
+        if (use.key, use.range) not in current and not response["unanswered"]:
             return False
     return True

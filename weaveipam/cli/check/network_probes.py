@@ -71,36 +71,38 @@ def probe_tables(document: Mapping[str, Any]) -> list[Table]:
     tables = []
     for family in sorted({probe["family"] for probe in probes}):
         selected = [probe for probe in probes if probe["family"] == family]
-        build_table = _matrix if len(names) <= MATRIX_NODES_MAX else _summary
+        build_table = _matrix_table if len(names) <= MATRIX_NODES_MAX else _summary_table
         tables.append(build_table(f"ipv{family}_from", selected, names))
     if untested:
         tables.append(Table("untested why", [{"untested": row["node"], **row} for row in untested]))
     return tables
 
 
-def _matrix(first_column: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
+def _matrix_table(first_column: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
     """Returns a table with a row for each sender and a column for each target."""
     rows: dict[str, dict[str, str]] = {}
     for probe in probes:
-        rows.setdefault(probe["from"], {first_column: probe["from"]})[f"to_{probe['to']}"] = _cell(probe)
+        rows.setdefault(probe["from"], {first_column: probe["from"]})[f"to_{probe['to']}"] = _format_times(
+            probe
+        )
     return Table(" ".join([first_column, *(f"to_{name}" for name in names)]), list(rows.values()))
 
 
-def _summary(first_column: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
+def _summary_table(first_column: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
     """Returns a table with a row for each sender, which shows its slowest probe and its losses."""
-    tried: dict[str, list[Mapping[str, Any]]] = {}
+    probes_by_sender: dict[str, list[Mapping[str, Any]]] = {}
     for probe in probes:
         if not probe["skipped"]:
-            tried.setdefault(probe["from"], []).append(probe)
+            probes_by_sender.setdefault(probe["from"], []).append(probe)
     rows = []
-    for name, sent in tried.items():
+    for name, sent in probes_by_sender.items():
         passed = [probe for probe in sent if probe["full_ms"] is not None]
         lost = [probe for probe in sent if probe["full_ms"] is None]
         rows.append(
             {
                 first_column: name,
                 "reached": f"{len(passed)} of {len(sent)}",
-                "slowest": _cell(max(passed, key=lambda probe: probe["full_ms"])) if passed else None,
+                "slowest": _format_times(max(passed, key=lambda probe: probe["full_ms"])) if passed else None,
                 "lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is None]),
                 "large_lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is not None]),
             }
@@ -108,7 +110,7 @@ def _summary(first_column: str, probes: Sequence[Mapping[str, Any]], _names: Seq
     return Table(f"{first_column} reached slowest lost? large_lost?", rows)
 
 
-def _cell(probe: Mapping[str, Any]) -> str:
+def _format_times(probe: Mapping[str, Any]) -> str:
     """Formats the round-trip times of a probe's small and large packet."""
     if probe["skipped"]:
         return "untested"

@@ -24,18 +24,18 @@ Each daemon has already dropped the symptoms that its own problems explain.
 def drop_redundant(problems: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     """Drops explained symptoms, and merges the nodes that reject the same requests into one problem."""
     causes = [(cause["kind"], cause["detail"]) for cause in problems if cause["kind"] in _CLUSTER_WIDE_CAUSES]
-    kept: list[dict[str, Any]] = []
-    refused: dict[str, dict[str, Any]] = {}
+    remaining: list[dict[str, Any]] = []
+    rejections_by_heading: dict[str, dict[str, Any]] = {}
     for problem in problems:
         if is_explained(problem["kind"], problem["detail"], causes):
             continue
         if problem["kind"] != REQUESTS_REFUSED:
-            kept.append(problem)
-        elif first := refused.get(heading_of(problem["detail"])):
+            remaining.append(problem)
+        elif first := rejections_by_heading.get(heading_of(problem["detail"])):
             # The count in the message is the first node's, so name that node before adding others.
             if len(first["nodes"]) == 1:
                 first["detail"] = first["detail"].replace(" so far,", f" so far on {first['nodes'][0]},", 1)
             first["nodes"] = [*first["nodes"], *problem["nodes"]]
         else:
-            kept.append(refused.setdefault(heading_of(problem["detail"]), dict(problem)))
-    return kept
+            remaining.append(rejections_by_heading.setdefault(heading_of(problem["detail"]), dict(problem)))
+    return remaining

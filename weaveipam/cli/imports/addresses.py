@@ -33,16 +33,16 @@ POOL_COLUMNS = "name ranges outcome detail? network?"
 class Outcome(StrEnum):
     """The result for an address."""
 
-    TAKEN = "taken"
+    CLAIMED = "taken"
     """The address was allocated to its key. In a dry run, it would have been requested."""
-    HELD = "held"
+    ALREADY_ALLOCATED = "held"
     """The key already had the address."""
     FAILED = "failed"
 
 
 _OUTCOMES: Mapping[results.Outcome, Outcome] = {
-    results.Outcome.RESTORED: Outcome.TAKEN,
-    results.Outcome.PRESENT: Outcome.HELD,
+    results.Outcome.RESTORED: Outcome.CLAIMED,
+    results.Outcome.PRESENT: Outcome.ALREADY_ALLOCATED,
     results.Outcome.FAILED: Outcome.FAILED,
 }
 
@@ -65,13 +65,13 @@ class ImportOptions:
 
 
 def claim_all(
-    found: Findings, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()
+    findings: Findings, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()
 ) -> list[dict[str, Any]]:
     """
     Claims the addresses that were found, and returns an output row for each one.
 
     Args:
-        found: The addresses that the other IPAM has allocated. If there are none, no daemon is needed.
+        findings: The addresses that the other IPAM has allocated. If there are none, no daemon is needed.
         options: The options of the command.
         planned: In a dry run, the ranges of the pools that a real run would have created.
 
@@ -85,9 +85,9 @@ def claim_all(
             raise ValueError("the name of the CNI network is not recorded. Add --cni-network NAME")
         return attachment_key(network, entry.container_id, entry.ifname or options.ifname)
 
-    claims, faults = claims_of(found.entries, key_of)
+    claims, faults = claims_of(findings.entries, key_of)
     rows = []
-    for fault in (*found.faults, *faults):
+    for fault in (*findings.faults, *faults):
         address = None if fault.address is None else format_address(*fault.address)
         rows.append(result_row(address, None, Result.failed(Reason.INVALID, fault.detail), fault.where))
     if not claims:
@@ -97,8 +97,8 @@ def claim_all(
     records = [_as_record(claim, options) for claim in claims]
     claimed = claimer.claim_addresses(records, existing, Ranges(planned))
     for claim, record in zip(claims, records, strict=True):
-        for each, (_, where) in zip(record.addresses, claim.places, strict=True):
-            rows.append(result_row(str(each), claim.key, claimed[each], where))
+        for recorded, (_, where) in zip(record.addresses, claim.places, strict=True):
+            rows.append(result_row(str(recorded), claim.key, claimed[recorded], where))
     return rows
 
 
@@ -142,18 +142,18 @@ def show(
         Failure: an address or a pool could not be imported.
     """
     counts = Counter(row["outcome"] for row in rows)
-    counted = {str(outcome): counts[outcome] for outcome in Outcome}
-    document = {"dry_run": dry_run, "addresses": rows, "facts": dict(facts), **counted, **more}
+    totals = {str(outcome): counts[outcome] for outcome in Outcome}
+    document = {"dry_run": dry_run, "addresses": rows, "facts": dict(facts), **totals, **more}
     failed = [row for row in rows if row["outcome"] == Outcome.FAILED]
-    names = (
+    labels = (
         ("would be taken", "held already", "would fail") if dry_run else ("taken", "held already", "failed")
     )
-    shown = dict(zip(names, counted.values(), strict=True))
+    summary = dict(zip(labels, totals.values(), strict=True))
     tables = [Table(COLUMNS, failed)] if failed else []
     if pools is not None:
         document["pools"] = pools
         tables.insert(0, Table(POOL_COLUMNS, pools))
-    emit(document, *tables, facts={**facts, **shown})
+    emit(document, *tables, facts={**facts, **summary})
     refused = [pool["name"] for pool in pools or () if pool["outcome"] == Outcome.FAILED]
     errors = [f"{len(failed)} of {len(rows)} could not be imported"] if failed else []
     errors += [f"these pools were not created: {', '.join(refused)}"] if refused else []

@@ -59,12 +59,12 @@ class _Results:
     """Whether every address that failed to import is nevertheless unavailable to new pods."""
 
 
-def import_cluster(found: SourceCluster, options: ImportOptions, node: str | None, source: str) -> None:
+def import_cluster(cluster: SourceCluster, options: ImportOptions, node: str | None, source: str) -> None:
     """
     Creates the missing pools, claims the addresses in use on a node, and prints the results.
 
     Args:
-        found: The pools and addresses of the source.
+        cluster: The pools and addresses of the source.
         options: The options of the command.
         node: This node's name in the source, or None if it is the same as the daemon's name.
         source: The name of the source, as written in the `weaveipam import` command.
@@ -73,31 +73,31 @@ def import_cluster(found: SourceCluster, options: ImportOptions, node: str | Non
         Failure: a pool or an address could not be imported, or the daemon is not ready.
     """
     name = node or ask("GET", "/v1/status")["name"]
-    networks = _create_networks(found, options)
-    results = _Results(claim_all(Findings((), found.faults), options), is_protected=not found.faults)
+    networks = _create_networks(cluster, options)
+    results = _Results(claim_all(Findings((), cluster.faults), options), is_protected=not cluster.faults)
     for network in sorted(set(networks.values())):
         part = SourceCluster(
-            tuple(pool for pool in found.pools if networks[pool.network] == network),
-            tuple(entry for entry in found.entries if networks[entry.network] == network),
-            unrecorded=tuple(entry for entry in found.unrecorded if networks[entry.network] == network),
+            tuple(pool for pool in cluster.pools if networks[pool.network] == network),
+            tuple(entry for entry in cluster.entries if networks[entry.network] == network),
+            unrecorded=tuple(entry for entry in cluster.unrecorded if networks[entry.network] == network),
         )
         _import_network(part, replace(options, network=network), name, results)
-    elsewhere = found.elsewhere(name)
-    facts = {"node": name, **found.facts, **_facts(results, elsewhere)}
-    if elsewhere:
-        _advise(elsewhere, options, source, "" if found.at(name) else name)
+    counts_elsewhere = cluster.elsewhere(name)
+    facts = {"node": name, **cluster.facts, **_summarize(results, counts_elsewhere)}
+    if counts_elsewhere:
+        _print_next_steps(counts_elsewhere, options, source, "" if cluster.at(name) else name)
     show(
         facts,
         results.addresses,
         dry_run=options.dry_run,
         pools=results.pools,
         node=name,
-        elsewhere=dict(elsewhere),
+        elsewhere=dict(counts_elsewhere),
         complete=results.others_are_imported and results.is_protected,
     )
 
 
-def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, str]:
+def _create_networks(cluster: SourceCluster, options: ImportOptions) -> dict[str, str]:
     """
     Creates a network for each of the source's named address spaces (`network_name` in whereabouts).
 
@@ -107,14 +107,14 @@ def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, 
     Returns:
         The name of our network for each address space. The key for the unnamed address space is "".
     """
-    names = {pool.network for pool in found.pools if pool.network}
+    names = {pool.network for pool in cluster.pools if pool.network}
     networks = {"": options.network or DEFAULT_NETWORK} | {name: name for name in names}
     missing = names - {network["name"] for network in ask("GET", "/v1/networks")}
     if not missing:
         return networks
     keys = (allocation["key"] for allocation in _list_allocations(DEFAULT_NETWORK))
     # A container's key starts with `cni/NAME/`, where NAME is its CNI network.
-    in_default = {found.cni_networks.get(key.split("/")[1]) for key in keys if key.startswith(CNI)}
+    in_default = {cluster.cni_networks.get(key.split("/")[1]) for key in keys if key.startswith(CNI)}
     for name in sorted(missing):
         if name in in_default:  # a new network would assign these addresses a second time
             note(f"network_name {name} stays in network {DEFAULT_NETWORK}, where its pods have addresses")
@@ -125,29 +125,31 @@ def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, 
     return networks
 
 
-def _import_network(found: SourceCluster, options: ImportOptions, node: str, results: _Results) -> None:
+def _import_network(cluster: SourceCluster, options: ImportOptions, node: str, results: _Results) -> None:
     """Imports the pools and the node's entries into `options.network`, and adds the outcome to `results`."""
     network = options.network or DEFAULT_NETWORK
-    unrecorded = [entry for entry in found.unrecorded if entry.node == node and not _is_ours(entry, network)]
-    adopter = PoolAdopter(options, found.pools, found.entries, (entry.address for entry in unrecorded))
-    pools = adopter.create_pools(lambda entry: entry.node == node and not _has_ended(entry, network))
+    unrecorded = [
+        entry for entry in cluster.unrecorded if entry.node == node and not _is_allocated_here(entry, network)
+    ]
+    adopter = PoolAdopter(options, cluster.pools, cluster.entries, (entry.address for entry in unrecorded))
+    pools = adopter.create_pools(lambda entry: entry.node == node and not _is_container_gone(entry, network))
     adopter.reserve()
 
-    local = _without_excluded(found.at(node), adopter.addresses("excluded"))
+    local = _without_excluded(cluster.at(node), adopter.addresses("excluded"))
     entries = _without_released(local, network, adopter.addresses("reserved"))
     faults = tuple(Fault(entry.where, _UNRECORDED_MESSAGE, entry.address) for entry in unrecorded)
     rows = claim_all(Findings(entries, faults), options, adopter.planned)
 
     members = {peer["name"] for peer in ask("GET", "/v1/members")}
     allocated = adopter.release(lambda: _allocated_addresses(network), members - {node})
-    withheld = adopter.addresses("excluded", "gateways")
+    never_allocated = adopter.addresses("excluded", "gateways")
     failed = [row for row in (*rows, *pools) if row["outcome"] == Outcome.FAILED]
-    others = [entry.address for entry in found.entries if entry.node != node]
+    others = [entry.address for entry in cluster.entries if entry.node != node]
     imported = adopter.imported()
     results.others_are_imported &= all(
-        each in allocated or each in imported or each in withheld for each in others
+        address in allocated or address in imported or address in never_allocated for address in others
     )
-    results.is_protected &= all(_is_unavailable(row, withheld) for row in failed)
+    results.is_protected &= all(_is_unavailable(row, never_allocated) for row in failed)
     results.addresses += rows
     results.pools += [{**pool, "network": network} for pool in pools]
     results.claimed += entries
@@ -156,9 +158,7 @@ def _import_network(found: SourceCluster, options: ImportOptions, node: str, res
 
 
 def _without_excluded(entries: Iterable[SourceEntry], excluded: Ranges) -> tuple[SourceEntry, ...]:
-    """
-    Drops the entries that have no container, such as tunnel addresses, if a pool excludes their address.
-    """
+    """Drops the entries without a container, such as tunnel addresses, if a pool excludes them."""
     return tuple(
         entry for entry in entries if isinstance(entry.holder, Attachment) or entry.address not in excluded
     )
@@ -174,11 +174,15 @@ def _without_released(
     never saw its CNI DEL. In case of doubt, an entry is kept, because a leak does less harm than a duplicate
     IP.
     """
-    live = {each.holder for each in entries if each.address in reserved or not _has_ended(each, network)}
-    return tuple(entry for entry in entries if entry.holder in live)
+    live_holders = {
+        candidate.holder
+        for candidate in entries
+        if candidate.address in reserved or not _is_container_gone(candidate, network)
+    }
+    return tuple(entry for entry in entries if entry.holder in live_holders)
 
 
-def _has_ended(entry: SourceEntry, network: str) -> bool:
+def _is_container_gone(entry: SourceEntry, network: str) -> bool:
     """
     Returns whether this daemon's history shows that the entry's container no longer exists.
 
@@ -186,13 +190,13 @@ def _has_ended(entry: SourceEntry, network: str) -> bool:
     address now belongs to a newer sandbox of the same pod.
     """
     history = _read_history(entry.address, network)
-    own = [record for record in history if _is_key_of(entry, record["allocation"]["key"])]
-    if own:
-        return all(record["ended"] in {"released", "collected", "rebooted"} for record in own)
+    own_records = [record for record in history if _is_key_of(entry, record["allocation"]["key"])]
+    if own_records:
+        return all(record["ended"] in {"released", "collected", "rebooted"} for record in own_records)
     return any(record["until"] is None and _is_pod_of(entry, record) for record in history)
 
 
-def _is_ours(entry: SourceEntry, network: str) -> bool:
+def _is_allocated_here(entry: SourceEntry, network: str) -> bool:
     """Returns whether the entry's pod got its address from this daemon."""
     return any(_is_pod_of(entry, record) for record in _read_history(entry.address, network))
 
@@ -215,11 +219,11 @@ def _read_history(address: Address, network: str) -> list[Mapping[str, Any]]:
     return [record for record in ask("GET", target)["entries"] if record["allocation"]["network"] == network]
 
 
-def _is_unavailable(row: Mapping[str, Any], withheld: Ranges) -> bool:
+def _is_unavailable(row: Mapping[str, Any], never_allocated: Ranges) -> bool:
     """Returns whether the address in a failed row is nevertheless unavailable to new pods."""
     if row.get("address") is None:  # the row is about a pool, or about an unreadable object
         return False
-    return row["reason"] == Reason.IN_USE or parse_address(row["address"]) in withheld
+    return row["reason"] == Reason.IN_USE or parse_address(row["address"]) in never_allocated
 
 
 def _list_allocations(network: str) -> Iterator[Mapping[str, Any]]:
@@ -231,10 +235,12 @@ def _list_allocations(network: str) -> Iterator[Mapping[str, Any]]:
 def _allocated_addresses(network: str) -> set[Address]:
     """Returns the addresses in a network that are allocated on the daemons that respond."""
     allocations = _list_allocations(network)
-    return {parse_address(each["address"]) for allocation in allocations for each in allocation["addresses"]}
+    return {
+        parse_address(address["address"]) for allocation in allocations for address in allocation["addresses"]
+    }
 
 
-def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
+def _summarize(results: _Results, counts_elsewhere: Mapping[str, int]) -> dict[str, str]:
     """Returns the summary lines about addresses that need the user's attention, by label."""
     facts: dict[str, str] = {}
     if results.released:
@@ -244,13 +250,13 @@ def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
         facts["no container"] = (
             f"{unnamed}, such as tunnel addresses; only weaveipam release --key frees them"
         )
-    nodes = sorted(filter(None, elsewhere))
+    nodes = sorted(filter(None, counts_elsewhere))
     parts = []
     if nodes:
         where = f"on {nodes[0]}" if len(nodes) == 1 else f"on {len(nodes)} nodes"
-        parts.append(f"{sum(elsewhere[node] for node in nodes)} addresses {where}")
-    if elsewhere.get(""):
-        parts.append(f"{elsewhere['']} addresses of pods that are on other nodes, or gone")
+        parts.append(f"{sum(counts_elsewhere[node] for node in nodes)} addresses {where}")
+    if counts_elsewhere.get(""):
+        parts.append(f"{counts_elsewhere['']} addresses of pods that are on other nodes, or gone")
     if parts:
         state = (
             "all are imported"
@@ -264,18 +270,20 @@ def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
     return facts
 
 
-def _advise(elsewhere: Mapping[str, int], options: ImportOptions, source: str, unmatched_node: str) -> None:
+def _print_next_steps(
+    counts_elsewhere: Mapping[str, int], options: ImportOptions, source: str, unmatched_node: str
+) -> None:
     """
     Prints how to import the addresses of the other nodes.
 
     `unmatched_node` is the name of this node if the source has no address on it, and is empty otherwise.
     """
-    if options.dry_run and "" in elsewhere:
+    if options.dry_run and "" in counts_elsewhere:
         note("run the import on every node, each time with the pods of that node")
     elif options.dry_run:
         loop = IMPORT_LOOP.format(source=source)
         note(f"run the import on every node. On Kubernetes:\n{loop}")
     if unmatched_node:
-        other = min(filter(None, elsewhere), default="NAME")
+        other = min(filter(None, counts_elsewhere), default="NAME")
         advice = f"If this node has another name there, add --node, for example --node {other}"
         note(f"no address is in use on node {unmatched_node}. {advice}")

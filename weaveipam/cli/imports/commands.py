@@ -78,8 +78,10 @@ def from_host_local(*, directory: Path, cni_network: str | None, **options: Any)
     plugin would use for the same containers, so deleting a container releases its addresses.
     """
     heads = ((path, _read_head(path, hostlocal.FILE_BYTES_MAX + 1)) for path in _list_files(directory))
-    found = hostlocal.read_directory((path.name, str(path), head) for path, head in heads if head is not None)
-    _claim(found, ImportOptions(cni_network=cni_network or directory.resolve().name, **options))
+    findings = hostlocal.read_directory(
+        (path.name, str(path), head) for path, head in heads if head is not None
+    )
+    _claim(findings, ImportOptions(cni_network=cni_network or directory.resolve().name, **options))
 
 
 @common(
@@ -102,8 +104,8 @@ def from_weave(*, file: Any, **options: Any) -> None:
     command also prints the range to configure.
     """
     with failing_on(FormatError):
-        found = read_weave(_read_all(file), file.name)
-    _claim(found, ImportOptions(**options))
+        findings = read_weave(_read_all(file), file.name)
+    _claim(findings, ImportOptions(**options))
 
 
 @common(
@@ -124,11 +126,11 @@ def from_addresses(*, file: Any, **options: Any) -> None:
     output of `weaveipam allocations -o json` is imported with its labels and sticky names. Use - as FILE for
     standard input.
     """
-    content, chosen = _read_all(file), ImportOptions(cni_network="", ifname="", **options)
+    content, import_options = _read_all(file), ImportOptions(cni_network="", ifname="", **options)
     if is_json(content):
-        import_allocations(content, file.name, chosen)
+        import_allocations(content, file.name, import_options)
     else:
-        _claim(read_list(content, file.name), chosen)
+        _claim(read_list(content, file.name), import_options)
 
 
 _object_files = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)
@@ -158,8 +160,8 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
     service account.
     """
     with _with_advice("calico"):
-        found = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.API_VERSIONS)))
-    import_cluster(found, ImportOptions(**options), node, "calico")
+        cluster = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.API_VERSIONS)))
+    import_cluster(cluster, ImportOptions(**options), node, "calico")
 
 
 @common(
@@ -191,8 +193,8 @@ def from_whereabouts(
     node = node or ask("GET", "/v1/status")["name"]
     objects = _load_objects(files, whereabouts.API_VERSIONS, keep=whereabouts.strip_pod, pods_of=node)
     with _with_advice("whereabouts"):
-        found = whereabouts.read_whereabouts(objects, read_nad)
-    import_cluster(found, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")
+        cluster = whereabouts.read_whereabouts(objects, read_nad)
+    import_cluster(cluster, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")
 
 
 @common(
@@ -218,8 +220,8 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
         if not files:
             with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _load_objects((), {"Service": ("v1",)})
-        found = metallb.read_metallb(objects)
-    create_pools(found, dry_run=dry_run)
+        conversion = metallb.read_metallb(objects)
+    create_pools(conversion, dry_run=dry_run)
 
 
 def _load_objects(files: Sequence[Any], api_versions: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
@@ -243,8 +245,8 @@ def _with_advice(source: str) -> Iterator[None]:
         raise Failure(str(error), advice) from None
 
 
-def _claim(found: Findings, options: ImportOptions) -> None:
-    show(found.facts, claim_all(found, options), dry_run=options.dry_run)
+def _claim(findings: Findings, options: ImportOptions) -> None:
+    show(findings.facts, claim_all(findings, options), dry_run=options.dry_run)
 
 
 def _list_files(directory: Path) -> list[Path]:

@@ -25,16 +25,16 @@ def from_files(files: Sequence[Any], read: Callable[[Any], bytes]) -> list[Objec
     Raises:
         Failure: a file cannot be read, or contains no objects.
     """
-    found: list[Object] = []
+    objects: list[Object] = []
     for file in files:
         content = read(file)
         if len(content) > SLOW_BYTES:
             note(f"reading {file.name}, {len(content) >> 20} MiB")
         try:
-            found += read_objects(content)
+            objects += read_objects(content)
         except ValueError as error:
             raise Failure(f"{file.name}: {error}") from None
-    return found
+    return objects
 
 
 def from_server(
@@ -61,10 +61,10 @@ def from_server(
 
 
 async def _list_objects(api_versions: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
-    found: list[Object] = []
+    objects: list[Object] = []
     progress = StepCounter("objects read")
 
-    def counted(item: Object) -> Object:
+    def count_and_keep(item: Object) -> Object:
         progress.step()
         return keep(item)
 
@@ -75,13 +75,13 @@ async def _list_objects(api_versions: Mapping[str, Sequence[str]], keep: Keep, p
                 kind = Kind(_plural(name), group, number)
                 fields = f"spec.nodeName={pods_of}" if pods_of and kind == PODS else ""
                 try:
-                    listing = await client.listing(kind, fields=fields, keep=counted)
+                    listing = await client.listing(kind, fields=fields, keep=count_and_keep)
                 except NotFoundError:
                     continue
                 # The API server omits these two fields from the items of a list.
-                found += [{"apiVersion": version, "kind": name, **item} for item in listing.items]
+                objects += [{"apiVersion": version, "kind": name, **item} for item in listing.items]
                 break
-    return found
+    return objects
 
 
 def _plural(kind: str) -> str:

@@ -36,12 +36,12 @@ def import_allocations(content: bytes, name: str, options: ImportOptions) -> Non
         Failure: the file is invalid, the daemon is not ready, or an address could not be claimed.
     """
     try:
-        found = _read(content)
+        file_records = _read(content)
     except FormatError as error:
         raise Failure(f"{name}: {error}") from None
     records = [
         replace(record, network=options.network or record.network, durable=record.durable or options.durable)
-        for record in found
+        for record in file_records
     ]
     claimer = local_claimer(dry_run=options.dry_run, only_pool=options.pool)
     rows = [

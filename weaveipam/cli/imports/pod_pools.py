@@ -73,7 +73,7 @@ class PoolAdopter:
     def __init__(
         self,
         options: ImportOptions,
-        wanted: Sequence[SourcePool],
+        source_pools: Sequence[SourcePool],
         entries: Iterable[SourceEntry],
         unrecorded: Iterable[Address],
     ) -> None:
@@ -82,39 +82,41 @@ class PoolAdopter:
 
         Args:
             options: The options of the command.
-            wanted: The source's pools.
+            source_pools: The source's pools.
             entries: The source's entries on all nodes.
             unrecorded: Addresses that pods use, although the source has no entry for them.
         """
         self._unrecorded = Ranges(map(as_range, unrecorded))
         self._options = options
-        self._wanted = wanted
+        self._source_pools = source_pools
         self._entries: RangeIndex[SourceEntry] = RangeIndex()
         for entry in sorted(entries, key=lambda entry: entry.address):
             self._entries.add(*as_range(entry.address), entry)
-        self._busy = Ranges((pool.family, part) for pool in wanted for part in pool.busy)
+        self._busy = Ranges((pool.family, part) for pool in source_pools for part in pool.busy)
         """The addresses that the source has allocated, or may allocate next."""
-        self._permanent = Ranges((pool.family, part) for pool in wanted for part in pool.reserved)
+        self._source_reservations = Ranges(
+            (pool.family, part) for pool in source_pools for part in pool.reserved
+        )
         """The source's own reservations, which outlast the import."""
-        self._edges = Ranges(
-            parse_range(text) for pool in wanted for text in pool.settings.get("reserve", ())
+        self._calico_edges = Ranges(
+            parse_range(text) for pool in source_pools for text in pool.settings.get("reserve", ())
         )
         """The first and last addresses of Calico's pools, which stay reserved after the import."""
         self.planned: list[tuple[Family, Range]] = []
         """The ranges that a real run would have added to pools. Only a dry run fills this list."""
         self._subnets: RangeIndex[SourcePool] = RangeIndex()
         """The source pools whose addresses may be spread over several pools."""
-        for pool in wanted:
+        for pool in source_pools:
             if pool.assignable is not None:
                 self._subnets.add(pool.family, pool.range, pool)
-        self._adopted: set[tuple[Family, Range]] = set()
+        self._covered_subnets: set[tuple[Family, Range]] = set()
         """The subnets for which all necessary pools exist."""
         self._refresh()
 
     def _refresh(self) -> None:
         """Reads the pools from the daemon again, and indexes those in the import's network."""
         pools = ask("GET", "/v1/pools")
-        self._taken_names = {pool["name"] for pool in pools}
+        self._used_names = {pool["name"] for pool in pools}
         self._pools: list[Pool] = []
         self._by_range: RangeIndex[Pool] = RangeIndex()
         for pool in pools:
@@ -123,13 +125,13 @@ class PoolAdopter:
 
     def _remember_pool(self, pool: Pool) -> None:
         self._pools.append(pool)
-        self._taken_names.add(pool["name"])
+        self._used_names.add(pool["name"])
         for text in pool["ranges"]:
             self._by_range.add(*parse_range(text), pool)
 
-    def _overlapping(self, wanted: SourcePool) -> list[Pool]:
+    def _overlapping(self, source_pool: SourcePool) -> list[Pool]:
         """Returns the existing pools that overlap a source pool, without duplicates."""
-        pools = self._by_range.overlapping(wanted.family, wanted.range)
+        pools = self._by_range.overlapping(source_pool.family, source_pool.range)
         return list({pool["name"]: pool for pool in pools}.values())
 
     def addresses(self, *fields: str) -> Ranges:
@@ -146,38 +148,40 @@ class PoolAdopter:
         Raises:
             Failure: the cluster rejects the reservations in an existing pool.
         """
-        if any(wanted.assignable is not None for wanted in self._wanted):
+        if any(source_pool.assignable is not None for source_pool in self._source_pools):
             # Reserve first, because an existing pool starts to serve its part of a NAD's range as soon as the
             # rest of the range has a pool.
             self.reserve()
         rows = []
-        for wanted in self._wanted:
-            row = self._adopt(wanted, is_running)
+        for source_pool in self._source_pools:
+            row = self._ensure_pool(source_pool, is_running)
             for _ in range(ADOPTIONS_MAX - 1):
                 if row["outcome"] == Outcome.FAILED:  # another node may have just made the same change
                     self._refresh()
-                    row = self._adopt(wanted, is_running)
+                    row = self._ensure_pool(source_pool, is_running)
             if row["outcome"] != Outcome.FAILED:
-                self._adopted.add((wanted.family, wanted.range))
+                self._covered_subnets.add((source_pool.family, source_pool.range))
             rows.append(row)
         return rows
 
-    def _adopt(self, wanted: SourcePool, is_running: Callable[[SourceEntry], bool]) -> dict[str, Any]:
+    def _ensure_pool(
+        self, source_pool: SourcePool, is_running: Callable[[SourceEntry], bool]
+    ) -> dict[str, Any]:
         """Makes sure that a source pool's addresses are in a pool, and returns its output row."""
-        pools = self._overlapping(wanted)
-        has_nad = NAD_NAMESPACE_LABEL in wanted.settings.get("labels", {})
+        pools = self._overlapping(source_pool)
+        has_nad = NAD_NAMESPACE_LABEL in source_pool.settings.get("labels", {})
         # A derived pool outlives its last NAD while addresses are in use.
-        if wanted.assignable is not None and (has_nad or any(map(_is_derived, pools))):
-            return self._adopt_parts(wanted, pools, is_running)
-        ranges = texts(wanted.family, [wanted.range])
+        if source_pool.assignable is not None and (has_nad or any(map(_is_derived, pools))):
+            return self._ensure_subnet_pools(source_pool, pools, is_running)
+        ranges = texts(source_pool.family, [source_pool.range])
         if not pools:
-            return self._create(wanted, [wanted.range], wanted.notes)
-        if problem := _find_conflict(pools[0], wanted):
-            return _row(wanted.name, ranges, Outcome.FAILED, problem)
-        return _existing_row(pools[0], wanted, ())
+            return self._create(source_pool, [source_pool.range], source_pool.notes)
+        if problem := _find_conflict(pools[0], source_pool):
+            return _row(source_pool.name, ranges, Outcome.FAILED, problem)
+        return _existing_row(pools[0], source_pool, ())
 
-    def _adopt_parts(
-        self, wanted: SourcePool, pools: Sequence[Pool], is_running: Callable[[SourceEntry], bool]
+    def _ensure_subnet_pools(
+        self, source_pool: SourcePool, pools: Sequence[Pool], is_running: Callable[[SourceEntry], bool]
     ) -> dict[str, Any]:
         """
         Creates or widens pools until they cover the needed parts of a subnet, and returns its output row.
@@ -185,13 +189,13 @@ class PoolAdopter:
         An address is needed if it is in use, or if a NAD can assign it. `pools` are the existing pools that
         overlap the subnet.
         """
-        family = wanted.family
+        family = source_pool.family
         for_pods = [pool for pool in pools if not _is_for_services(pool)]
-        busy = subtract(wanted.busy, _ranges_of(for_pods, family))
-        if self._is_settled(wanted):
+        busy = subtract(source_pool.busy, _ranges_of(for_pods, family))
+        if self._is_settled(source_pool):
             entries = (entry for part in busy for entry in self._entries.overlapping(family, part))
             busy = union(_entry_ranges(filter(is_running, entries)))
-        needed = union((*(wanted.assignable or ()), *busy))
+        needed = union((*(source_pool.assignable or ()), *busy))
         notes = []
         for pool in filter(_is_for_services, pools):
             name = pool["name"]
@@ -200,35 +204,37 @@ class PoolAdopter:
                     f"pool {name} assigns {used} to Services, but whereabouts has allocated these addresses "
                     "to pods. Remove the overlap, and import again"
                 )
-                return _row(wanted.name, texts(family, needed), Outcome.FAILED, problem)
-            if shared := _format_overlap(pool, family, needed):
-                notes.append(f"{shared} is left out, because pool {name} assigns it to Services")
+                return _row(source_pool.name, texts(family, needed), Outcome.FAILED, problem)
+            if overlap := _format_overlap(pool, family, needed):
+                notes.append(f"{overlap} is left out, because pool {name} assigns it to Services")
         missing = subtract(needed, _ranges_of(pools, family))
-        own = next((pool for pool in self._pools if _is_imported_for(pool, wanted)), None)
-        if missing and own is not None:
-            return self._widen(own, wanted, missing, busy, notes)
+        imported_pool = next((pool for pool in self._pools if _is_imported_for(pool, source_pool)), None)
+        if missing and imported_pool is not None:
+            return self._widen(imported_pool, source_pool, missing, busy, notes)
         if missing:
-            first, last = wanted.range.start, wanted.range.stop - 1
+            first, last = source_pool.range.start, source_pool.range.stop - 1
             ends = union((Range(first, first + 1), Range(last, last + 1)))
             # Use the whole subnet if no pool overlaps it, and at most its first and last address are not
             # needed.
-            is_whole = not pools and not subtract(subtract([wanted.range], missing), ends)
-            return self._create(wanted, [wanted.range] if is_whole else missing, notes)
+            is_whole = not pools and not subtract(subtract([source_pool.range], missing), ends)
+            return self._create(source_pool, [source_pool.range] if is_whole else missing, notes)
         covering = [pool for pool in (*for_pods, *pools) if _format_overlap(pool, family, needed)]
-        return _existing_row(own or (covering or pools)[0], wanted, notes)
+        return _existing_row(imported_pool or (covering or pools)[0], source_pool, notes)
 
-    def _create(self, wanted: SourcePool, parts: Sequence[Range], notes: Sequence[str]) -> dict[str, Any]:
+    def _create(
+        self, source_pool: SourcePool, parts: Sequence[Range], notes: Sequence[str]
+    ) -> dict[str, Any]:
         """Creates a pool with the given parts of a source pool, and returns its output row."""
-        name, family = self._choose_name(wanted.name), wanted.family
+        name, family = self._choose_name(source_pool.name), source_pool.family
         ranges = texts(family, parts)
-        settings = {"name": name, "ranges": ranges, "network": self._options.network, **wanted.settings}
-        if list(parts) != [wanted.range]:
-            settings |= _link_settings(wanted)
-            settings["labels"] = self._derived_labels(wanted)
-        to_reserve = (self._permanent, self._busy, self._unrecorded)
+        settings = {"name": name, "ranges": ranges, "network": self._options.network, **source_pool.settings}
+        if list(parts) != [source_pool.range]:
+            settings |= _link_settings(source_pool)
+            settings["labels"] = self._derived_labels(source_pool)
+        to_reserve = (self._source_reservations, self._busy, self._unrecorded)
         reserved = [part for addresses in to_reserve for part in _inside(addresses, ranges, family)]
         settings["reserve"] = [*settings.get("reserve", ()), *texts(family, union(reserved))]
-        if digest := self._digest(texts(family, [wanted.range])):
+        if digest := self._digest(texts(family, [source_pool.range])):
             settings["labels"] = {**settings.get("labels", {}), DIGEST_LABEL: digest}
         try:
             if self._options.dry_run:
@@ -241,38 +247,38 @@ class PoolAdopter:
             return _row(name, ranges, Outcome.FAILED, refused.message)
         return _row(name, ranges, CREATED, ". ".join(notes))
 
-    def _derived_labels(self, wanted: SourcePool) -> Mapping[str, str]:
+    def _derived_labels(self, source_pool: SourcePool) -> Mapping[str, str]:
         """
         Returns the labels for a new pool that covers only a part of a subnet.
 
         If the subnet's NADs have all been deleted, the namespace label is copied from an existing derived
         pool.
         """
-        if "labels" in wanted.settings:
-            return dict(wanted.settings["labels"])
-        derived = next(filter(_is_derived, self._overlapping(wanted)))
+        if "labels" in source_pool.settings:
+            return dict(source_pool.settings["labels"])
+        derived = next(filter(_is_derived, self._overlapping(source_pool)))
         return {NAD_NAMESPACE_LABEL: derived["definition"]["labels"][NAD_NAMESPACE_LABEL]}
 
     def _widen(
         self,
         pool: Pool,
-        wanted: SourcePool,
+        source_pool: SourcePool,
         missing: Sequence[Range],
         busy: Sequence[Range],
         notes: Sequence[str],
     ) -> dict[str, Any]:
         """Adds the `missing` addresses to a pool, and reserves the `busy` ones in the same change."""
-        name, family = pool["name"], wanted.family
+        name, family = pool["name"], source_pool.family
         added = texts(family, missing)
         busy = union((*busy, *_inside(self._unrecorded, added, family)))
         tables = [
-            {"range": text, "reserve": texts(family, meeting(busy, part)), **_link_settings(wanted)}
+            {"range": text, "reserve": texts(family, meeting(busy, part)), **_link_settings(source_pool)}
             for text, part in zip(added, missing, strict=True)
         ]
         patch: Patch = {"ranges": [*pool["definition"]["ranges"], *tables]}
         ranges = [*pool["ranges"], *added]
         # A digest that covers only the pool's own ranges would no longer match after the change.
-        if self._has_reserved(pool) and not self._is_settled(wanted):
+        if self._has_reserved_entries(pool) and not self._is_settled(source_pool):
             patch["labels"] = {DIGEST_LABEL: self._digest(ranges) or None}
         try:
             if self._options.dry_run:
@@ -290,7 +296,7 @@ class PoolAdopter:
     def _choose_name(self, name: str) -> str:
         """Returns an unused pool name: the source's name, shortened or numbered if necessary."""
         names = (name if number == 1 else f"{name}-{number}" for number in count(1))
-        return next(each for each in map(_shorten, names) if each not in self._taken_names)
+        return next(candidate for candidate in map(_shorten, names) if candidate not in self._used_names)
 
     def _entries_in(self, ranges: Iterable[str]) -> list[SourceEntry]:
         return [entry for text in ranges for entry in self._entries.overlapping(*parse_range(text))]
@@ -309,15 +315,17 @@ class PoolAdopter:
 
     def _subnets_of(self, pool: Pool) -> list[SourcePool]:
         """Returns the source's subnets that overlap a pool, without duplicates."""
-        found = (each for text in pool["ranges"] for each in self._subnets.overlapping(*parse_range(text)))
-        return list({(each.family, each.range): each for each in found}.values())
+        subnets = (
+            subnet for text in pool["ranges"] for subnet in self._subnets.overlapping(*parse_range(text))
+        )
+        return list({(subnet.family, subnet.range): subnet for subnet in subnets}.values())
 
     def _subnet_digest(self, pool: Pool) -> str:
         """Returns the digest of the entries in a pool and in the rest of its subnets."""
-        subnets = (format_range(each.family, each.range) for each in self._subnets_of(pool))
+        subnets = (format_range(subnet.family, subnet.range) for subnet in self._subnets_of(pool))
         return self._digest([*pool["ranges"], *subnets])
 
-    def _has_reserved(self, pool: Pool) -> bool:
+    def _has_reserved_entries(self, pool: Pool) -> bool:
         """
         Returns whether an earlier import has reserved the pool's entries, according to the pool's digest.
 
@@ -334,8 +342,8 @@ class PoolAdopter:
 
     def _settled_ranges(self) -> list[tuple[Family, Range]]:
         """Returns the ranges of the settled subnets."""
-        subnets = (each for each in self._wanted if each.assignable is not None)
-        return [(each.family, each.range) for each in subnets if self._is_settled(each)]
+        subnets = (subnet for subnet in self._source_pools if subnet.assignable is not None)
+        return [(subnet.family, subnet.range) for subnet in subnets if self._is_settled(subnet)]
 
     def reserve(self) -> None:
         """
@@ -354,11 +362,14 @@ class PoolAdopter:
     def _plan_reserve(self, pool: Pool, settled: Ranges) -> Patch:
         """Returns the patch that `reserve` applies to a pool. `settled` has the ranges of settled subnets."""
         ranges = pool["ranges"]
-        is_done = self._has_reserved(pool) or not self._digest(ranges)
+        is_done = self._has_reserved_entries(pool) or not self._digest(ranges)
         is_new, after = False, {}
         for family in Family:
             before = _reserved(pool, family)
-            added = [*_inside(self._permanent, ranges, family), *_inside(self._unrecorded, ranges, family)]
+            added = [
+                *_inside(self._source_reservations, ranges, family),
+                *_inside(self._unrecorded, ranges, family),
+            ]
             for block in _inside(self._busy, ranges, family):
                 if is_done or settled.inside(family, block):
                     continue
@@ -368,13 +379,13 @@ class PoolAdopter:
                     added += _entry_ranges(self._entries.overlapping(family, block))
                 else:
                     added.append(block)
-            after[family] = subtract(union((*before, *added)), _withheld(pool, family))
+            after[family] = subtract(union((*before, *added)), _never_allocated(pool, family))
         return _patch(pool, after) | self._plan_label(pool, is_new=is_new)
 
     def _plan_label(self, pool: Pool, *, is_new: bool) -> Patch:
         """Returns the patch for a pool's digest label. `is_new` is set if its entries are being reserved."""
         subnets = self._subnets_of(pool)
-        is_complete = all((each.family, each.range) in self._adopted for each in subnets)
+        is_complete = all((subnet.family, subnet.range) in self._covered_subnets for subnet in subnets)
         digest = ""
         if is_new:
             digest = self._digest(pool["ranges"])
@@ -415,22 +426,25 @@ class PoolAdopter:
         ranges, after = pool["ranges"], {}
         for family in Family:
             before = _reserved(pool, family)
-            unavailable = union((*before, *_withheld(pool, family)))
+            unavailable = union((*before, *_never_allocated(pool, family)))
             freed: list[Range] = []
             for block in _inside(self._busy, ranges, family):
                 entries = self._entries.overlapping(family, block)
-                freed += _entry_ranges(each for each in entries if each.address in allocated)
+                freed += _entry_ranges(entry for entry in entries if entry.address in allocated)
                 pending = _entry_ranges(
-                    each for each in entries if each.node in awaited and each.address not in allocated
+                    entry for entry in entries if entry.node in awaited and entry.address not in allocated
                 )
                 unused = subtract([block], _entry_ranges(entries))
                 # An import reserves all of a block's unused addresses. If only some of them are reserved, the
                 # reservations must be the operator's.
-                is_ours = not subtract(unused, meeting(unavailable, block))
-                if is_ours and not any(meeting(before, single) for single in pending):
+                is_reserved_by_import = not subtract(unused, meeting(unavailable, block))
+                if is_reserved_by_import and not any(meeting(before, single) for single in pending):
                     freed += unused
-            kept = [*_inside(self._permanent, ranges, family), *_inside(self._edges, ranges, family)]
-            after[family] = subtract(before, subtract(union(freed), kept))
+            permanent = [
+                *_inside(self._source_reservations, ranges, family),
+                *_inside(self._calico_edges, ranges, family),
+            ]
+            after[family] = subtract(before, subtract(union(freed), permanent))
         return _patch(pool, after)
 
     def _update(self, plan: Callable[[], Mapping[str, Patch]]) -> None:
@@ -461,7 +475,7 @@ class PoolAdopter:
     def imported(self) -> Ranges:
         """Returns the addresses that no longer await an import, because their reservation was lifted."""
         done = self._settled_ranges()
-        for pool in filter(self._has_reserved, self._pools):
+        for pool in filter(self._has_reserved_entries, self._pools):
             done += map(parse_range, pool["ranges"])
         reserved = {
             family: union(part for pool in self._pools for part in _reserved(pool, family))
@@ -475,23 +489,23 @@ class PoolAdopter:
 
     def still_reserved(self, allocated: Collection[Address]) -> dict[str, list[str]]:
         """Returns the entries that are reserved but not allocated, as ranges by pool name."""
-        found: dict[str, list[str]] = {}
+        ranges_by_pool: dict[str, list[str]] = {}
         for pool in self._pools:
-            left = [each for each in self._entries_in(pool["ranges"]) if each.address not in allocated]
+            pending = [entry for entry in self._entries_in(pool["ranges"]) if entry.address not in allocated]
             for family in Family:
-                unallocated = union(_entry_ranges(each for each in left if each.address[0] is family))
+                unallocated = union(_entry_ranges(entry for entry in pending if entry.address[0] is family))
                 if reserved := subtract(unallocated, subtract(unallocated, _reserved(pool, family))):
-                    found.setdefault(pool["name"], []).extend(texts(family, reserved))
-        return found
+                    ranges_by_pool.setdefault(pool["name"], []).extend(texts(family, reserved))
+        return ranges_by_pool
 
 
-def _find_conflict(pool: Pool, wanted: SourcePool) -> str:
+def _find_conflict(pool: Pool, source_pool: SourcePool) -> str:
     """Explains why an overlapping pool cannot stand in for a whole source pool, or returns "" if it can."""
-    name, shared = pool["name"], meeting(_of_family(pool["ranges"], wanted.family), wanted.range)
-    if shared == (wanted.range,):
+    name, overlap = pool["name"], meeting(_of_family(pool["ranges"], source_pool.family), source_pool.range)
+    if overlap == (source_pool.range,):
         return ""
     return (
-        f"pool {name} has a part of these addresses: {', '.join(texts(wanted.family, shared))}. "
+        f"pool {name} has a part of these addresses: {', '.join(texts(source_pool.family, overlap))}. "
         f"Give it all of them with weaveipam pool change {name} --range, and import again"
     )
 
@@ -505,10 +519,10 @@ def _is_for_services(pool: Pool) -> bool:
     return bool(pool["definition"].get("services"))
 
 
-def _is_imported_for(pool: Pool, wanted: SourcePool) -> bool:
+def _is_imported_for(pool: Pool, source_pool: SourcePool) -> bool:
     """Returns whether a derived pool has the name that an import would give it for this source pool."""
     number = re.search(r"-\d+$", pool["name"])
-    names = (wanted.name, wanted.name + (number[0] if number else ""))
+    names = (source_pool.name, source_pool.name + (number[0] if number else ""))
     return _is_derived(pool) and pool["name"] in map(_shorten, names)
 
 
@@ -516,14 +530,14 @@ def _shorten(name: str) -> str:
     return name[-NAME_CHARACTERS_MAX:].lstrip("-._")
 
 
-def _link_settings(wanted: SourcePool) -> dict[str, Any]:
+def _link_settings(source_pool: SourcePool) -> dict[str, Any]:
     """
     Returns the settings for a part of a subnet.
 
     The part uses the subnet's prefix length, and has no broadcast address of its own even if it happens to be
     a CIDR.
     """
-    return {"prefix_length": wanted.family.prefix_length(wanted.range.size), "set_aside": False}
+    return {"prefix_length": source_pool.family.prefix_length(source_pool.range.size), "set_aside": False}
 
 
 def _format_overlap(pool: Pool, family: Family, addresses: Sequence[Range]) -> str:
@@ -536,9 +550,9 @@ def _ranges_of(pools: Iterable[Pool], family: Family) -> tuple[Range, ...]:
     return _of_family((text for pool in pools for text in pool["ranges"]), family)
 
 
-def _existing_row(pool: Pool, wanted: SourcePool, notes: Sequence[str]) -> dict[str, Any]:
-    if pool["name"] != wanted.name:
-        notes = [f"it has the addresses of {wanted.name}", *notes]
+def _existing_row(pool: Pool, source_pool: SourcePool, notes: Sequence[str]) -> dict[str, Any]:
+    if pool["name"] != source_pool.name:
+        notes = [f"it has the addresses of {source_pool.name}", *notes]
     return _row(pool["name"], pool["ranges"], EXISTS, ". ".join(notes))
 
 
@@ -557,10 +571,10 @@ def _reserved(pool: Pool, family: Family) -> tuple[Range, ...]:
     """Returns a pool's reserved addresses in one family, without its gateways and excluded addresses."""
     parts = [part for part in pool["definition"]["ranges"] if isinstance(part, dict)]
     listed = _of_family((text for part in parts for text in part.get("reserve", ())), family)
-    return subtract(listed, _withheld(pool, family))
+    return subtract(listed, _never_allocated(pool, family))
 
 
-def _withheld(pool: Pool, family: Family) -> tuple[Range, ...]:
+def _never_allocated(pool: Pool, family: Family) -> tuple[Range, ...]:
     """Returns a pool's excluded addresses and gateways in one family."""
     return _of_family([*pool["excluded"], *pool["gateways"]], family)
 
@@ -576,7 +590,7 @@ def _inside(addresses: Ranges, ranges: Iterable[str], family: Family) -> list[Ra
 
 
 def _of_family(ranges: Iterable[str], family: Family) -> tuple[Range, ...]:
-    return union(found for other, found in map(parse_range, ranges) if other is family)
+    return union(addresses for other, addresses in map(parse_range, ranges) if other is family)
 
 
 def _row(name: str, ranges: list[str], outcome: str, detail: str) -> dict[str, Any]:

@@ -64,9 +64,9 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     if not dry_run:
         require_current_pools(CONSENSUS_TIMEOUT_S)
     existing = _ExistingPools()
-    for found in ask("GET", "/v1/pools"):
+    for document in ask("GET", "/v1/pools"):
         with suppress(ValueError):  # if this pool is skipped, the daemon still rejects any overlap with it
-            existing.add(parse_pool(found["definition"]))
+            existing.add(parse_pool(document["definition"]))
     rows = []
     for table in conversion.pools:
         outcome, detail = _create(table, existing, dry_run=dry_run)
@@ -91,40 +91,40 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
 def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool) -> tuple[str, str]:
     """Creates one pool, and adds it to `existing`. Returns the outcome and an explanation."""
     try:
-        wanted = parse_pool(table)
+        imported = parse_pool(table)
     except ValueError as error:
         return Outcome.FAILED, ". ".join(str(error).splitlines())
-    if pool := existing.by_name.get(wanted.name):
-        return _compare(pool, wanted)
-    if problems := clashes([*existing.overlapping(wanted), wanted]):
+    if pool := existing.by_name.get(imported.name):
+        return _compare(pool, imported)
+    if problems := clashes([*existing.overlapping(imported), imported]):
         return Outcome.FAILED, problems[0]
     if not dry_run:
         try:
             ask_with_consensus("POST", "/v1/pools", CONSENSUS_TIMEOUT_S, table)
         except Refused as refused:
             return Outcome.FAILED, refused.message
-    existing.add(wanted)
+    existing.add(imported)
     return CREATED, _summary(table)
 
 
 def _summary(table: Mapping[str, Any]) -> str:
     """Summarizes the settings of a new pool in one line."""
-    shown = {key: table[key] for key in _SETTINGS if key in table}
-    parts = [f"{key}: {' '.join(text) if isinstance(text, list) else text}" for key, text in shown.items()]
+    settings = {key: table[key] for key in _SETTINGS if key in table}
+    parts = [f"{key}: {' '.join(text) if isinstance(text, list) else text}" for key, text in settings.items()]
     return "; ".join([*parts, *(["without .0 and .255"] if "exclude" in table else [])])
 
 
-def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
+def _compare(pool: Pool, imported: Pool) -> tuple[str, str]:
     """Compares a wanted pool with the existing pool of that name. Returns the outcome and an explanation."""
     if not pool.services:
         return Outcome.FAILED, "a pool for pods has this name. Rename the pool in the file, and import again"
     advice = f"To change it: weaveipam pool change {pool.name}"
-    if any(_addresses_of(pool, family) != _addresses_of(wanted, family) for family in Family):
+    if any(_addresses_of(pool, family) != _addresses_of(imported, family) for family in Family):
         return Outcome.FAILED, f"the pool of this name has other addresses. {advice} --range"
-    differing = [key for key, field in _SETTINGS.items() if getattr(pool, field) != getattr(wanted, field)]
+    differing = [key for key, field in _SETTINGS.items() if getattr(pool, field) != getattr(imported, field)]
     if any(
-        _addresses_of(pool, each, excluded=True) != _addresses_of(wanted, each, excluded=True)
-        for each in Family
+        _addresses_of(pool, version, excluded=True) != _addresses_of(imported, version, excluded=True)
+        for version in Family
     ):
         differing.append("exclude")
     if not differing:
@@ -135,4 +135,4 @@ def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
 def _addresses_of(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:
     """Returns a pool's addresses in one family, or only its excluded addresses if `excluded` is set."""
     parts = [part for part in pool.ranges if part.family is family]
-    return union(found for part in parts for found in (part.excluded if excluded else [part.range]))
+    return union(addresses for part in parts for addresses in (part.excluded if excluded else [part.range]))

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_address, meeting, parse_range, subtract, union
 from weaveipam.cli.common import ask
-from weaveipam.cli.records.listing import Holders, ready_status
+from weaveipam.cli.records.listing import AllocationIndex, ready_status
 from weaveipam.cli.records.prefetch import dense_blocks
 from weaveipam.cli.records.results import Result
 from weaveipam.core.protocol.keys import CNI
@@ -81,8 +81,10 @@ class RecordClaimer:
         for pool in pools:
             for part in pool.ranges:
                 self._pools.add(part.family, part.range, (pool, part))
-            for kept in pool.preallocations:
-                self._preallocated[pool.network, kept.family, kept.address] = kept.name
+            for preallocation in pool.preallocations:
+                self._preallocated[pool.network, preallocation.family, preallocation.address] = (
+                    preallocation.name
+                )
         self._owners: dict[RingId, RangeMap[tuple[str, str]]] = {}
         """The name and incarnation of the owner of each address."""
         for run in ask("GET", "/v1/ring"):
@@ -102,18 +104,18 @@ class RecordClaimer:
         Raises:
             Failure: the daemon stopped responding, or the claims keep timing out.
         """
-        holders = Holders(existing)
+        allocations = AllocationIndex(existing)
         renamed = list(self._with_unique_keys(records))
         results: dict[int, Result] = {}
         missing: list[tuple[int, AllocationRecord]] = []
         for index, record in sorted(enumerate(renamed), key=lambda pair: pair[1].addresses):
-            result = self._compare(record, records[index], holders)
-            if result is None and not holders.of_addresses(record):
+            result = self._compare(record, records[index], allocations)
+            if result is None and not allocations.of_addresses(record):
                 result = self._check(record)
             results[index] = result or Result.restored()
             if result is None:
                 missing.append((index, record))
-                holders.add(replace(record, node=self.node_for(record)))
+                allocations.add(replace(record, node=self.node_for(record)))
         if missing and not self._dry_run:
             sent = self._send([record for _, record in missing], existing)
             results |= {index: result for (index, _), result in zip(missing, sent, strict=True)}
@@ -136,13 +138,17 @@ class RecordClaimer:
         Raises:
             Failure: the daemon stopped responding, or the claims keep timing out.
         """
-        holders = Holders(existing)
+        allocations = AllocationIndex(existing)
         results: dict[RecordedRange, Result] = {}
         missing: list[AllocationRecord] = []
         for record in records:
-            for each in record.addresses:
-                results[each] = self._predict_address(replace(record, addresses=(each,)), holders, planned)
-            if claimable := tuple(each for each in record.addresses if results[each] == Result.restored()):
+            for address in record.addresses:
+                results[address] = self._predict_address(
+                    replace(record, addresses=(address,)), allocations, planned
+                )
+            if claimable := tuple(
+                address for address in record.addresses if results[address] == Result.restored()
+            ):
                 missing.append(replace(record, addresses=claimable))
         if missing and not self._dry_run:
             for record, result in zip(missing, self._send_addresses(missing), strict=True):
@@ -154,15 +160,17 @@ class RecordClaimer:
         """Returns the name of the daemon that claims a record."""
         return self.node
 
-    def _predict_address(self, record: AllocationRecord, holders: Holders, planned: Ranges) -> Result:
+    def _predict_address(
+        self, record: AllocationRecord, allocations: AllocationIndex, planned: Ranges
+    ) -> Result:
         """Predicts the result of claiming one address. `record` has been reduced to that address."""
         (address,) = record.addresses
-        same_key = holders.of_key(record, self.node)
+        same_key = allocations.of_key(record, self.node)
         if same_key and record.ranges <= same_key.ranges:
             return Result.present()
-        for held in holders.of_addresses(record):
-            if held.key != record.key:
-                return _in_use(held)
+        for allocation in allocations.of_addresses(record):
+            if allocation.key != record.key:
+                return _in_use(allocation)
         if (address.family, address.range.start) not in planned:
             failure = (
                 self._check_pools(record)
@@ -182,7 +190,7 @@ class RecordClaimer:
         possible, because addresses cannot be added to an existing key.
         """
         for omitted in record.addresses:
-            others = tuple(each for each in record.addresses if each != omitted)
+            others = tuple(address for address in record.addresses if address != omitted)
             if others and not self._send_addresses([replace(record, addresses=others)])[0].reason:
                 return (omitted,)
         return record.addresses
@@ -222,31 +230,32 @@ class RecordClaimer:
         The `prefetch` module explains why, and chooses the blocks.
         """
         # The single addresses to claim, by pool range and then by node.
-        wanted: dict[tuple[str, Family, Range], dict[str, list[int]]] = {}
+        addresses_by_part: dict[tuple[str, Family, Range], dict[str, list[int]]] = {}
         parts: dict[tuple[str, Family, Range], tuple[Pool, PoolRange]] = {}
         used = [
-            (RingId(allocation.network, each.family), each.range)
+            (RingId(allocation.network, recorded.family), recorded.range)
             for allocation in existing
-            for each in allocation.addresses
+            for recorded in allocation.addresses
         ]
         for record in records:
-            for each in record.addresses:
-                if each.range.size > 1:
-                    used.append((RingId(record.network, each.family), each.range))
-                elif found := self._find_pool(record.network, each):
-                    part_id = found[0].name, each.family, found[1].range
-                    parts[part_id] = found
-                    wanted.setdefault(part_id, {}).setdefault(self.node_for(record), []).append(
-                        each.range.start
+            for recorded in record.addresses:
+                if recorded.range.size > 1:
+                    used.append((RingId(record.network, recorded.family), recorded.range))
+                elif location := self._find_pool(record.network, recorded):
+                    pool, part = location
+                    part_id = pool.name, recorded.family, part.range
+                    parts[part_id] = location
+                    addresses_by_part.setdefault(part_id, {}).setdefault(self.node_for(record), []).append(
+                        recorded.range.start
                     )
-        taken = {ring: union(ranges) for ring, ranges in by_ring(used).items()}
-        for part_id, by_node in wanted.items():
+        used_by_ring = {ring: union(ranges) for ring, ranges in by_ring(used).items()}
+        for part_id, by_node in addresses_by_part.items():
             pool, part = parts[part_id]
-            in_use = meeting(taken.get(RingId(pool.network, part.family), ()), part.range)
+            in_use = meeting(used_by_ring.get(RingId(pool.network, part.family), ()), part.range)
             claimed = sorted(address for addresses in by_node.values() for address in addresses)
             for node, addresses in by_node.items():
                 movable = self._transferable(pool, part, node)
-                free = [each for piece in movable for each in subtract([piece], meeting(in_use, piece))]
+                free = [span for piece in movable for span in subtract([piece], meeting(in_use, piece))]
                 for block in dense_blocks(addresses, free, claimed):
                     request = {"key": "prefetch", "network": pool.network, "pool": pool.name}
                     yield node, request | block_fields(part.family, block)
@@ -263,7 +272,7 @@ class RecordClaimer:
         becomes `web of NODE`, as in `weaveipam leave`.
         """
         slots = [(record.network, record.key, self.node_for(record)) for record in records]
-        keepers: dict[tuple[str, str, str], str] = {}
+        winning_node: dict[tuple[str, str, str], str] = {}
         # Decide which record keeps each key. A cluster-wide key has priority, followed by a record that is
         # claimed on its original node.
         by_priority = sorted(
@@ -271,15 +280,15 @@ class RecordClaimer:
             key=lambda pair: (not pair[0].cluster_key, pair[0].node != pair[1][2]),
         )
         for record, slot in by_priority:
-            keepers.setdefault(slot, record.node)
+            winning_node.setdefault(slot, record.node)
         for record, slot in zip(records, slots, strict=True):
-            if keepers[slot] != record.node and not (record.cluster_key or record.is_idle):
+            if winning_node[slot] != record.node and not (record.cluster_key or record.is_idle):
                 yield replace(record, key=keys_of(record)[1])
             else:
                 yield record
 
     def _compare(
-        self, record: AllocationRecord, original: AllocationRecord, holders: Holders
+        self, record: AllocationRecord, original: AllocationRecord, allocations: AllocationIndex
     ) -> Result | None:
         """
         Compares a record with the existing allocations, and returns None if it still has to be claimed.
@@ -288,25 +297,25 @@ class RecordClaimer:
         allocation. `original` is the record before `_with_unique_keys` renamed it.
         """
         target = self.node_for(record)
-        for held in holders.of_addresses(record):
-            if held.ranges != record.ranges or held.unique_name != record.unique_name:
-                return _in_use(held)
-            if record.name and held.key == _temporary_key(record):
-                self._interrupted[held.key] = held.node
+        for allocation in allocations.of_addresses(record):
+            if allocation.ranges != record.ranges or allocation.unique_name != record.unique_name:
+                return _in_use(allocation)
+            if record.name and allocation.key == _temporary_key(record):
+                self._interrupted[allocation.key] = allocation.node
                 return None
             # The name already has these addresses, so the claim only attaches the record's key to it.
-            if held.is_idle and not record.is_idle:
+            if allocation.is_idle and not record.is_idle:
                 return None
-            if not record.is_idle and held.key not in keys_of(original):
-                return _in_use(held)
+            if not record.is_idle and allocation.key not in keys_of(original):
+                return _in_use(allocation)
             # Claiming again with the same key makes the existing allocation durable.
-            if record.durable and not held.durable and not record.is_idle and held.node == target:
-                return None if held.key == record.key else Result.present()
-            return self._compare_node(record, held)
-        other = holders.of_key(record, target) or holders.of_key(original, record.node)
-        return _key_conflict(other) if other else None
+            if record.durable and not allocation.durable and not record.is_idle and allocation.node == target:
+                return None if allocation.key == record.key else Result.present()
+            return self._compare_node(record, allocation)
+        same_key = allocations.of_key(record, target) or allocations.of_key(original, record.node)
+        return _key_conflict(same_key) if same_key else None
 
-    def _compare_node(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - used by BackupClaimer
+    def _compare_node(self, record: AllocationRecord, allocation: AllocationRecord) -> Result | None:  # noqa: ARG002 - used by BackupClaimer
         """
         Returns the result for a record that already exists.
 
@@ -324,31 +333,31 @@ class RecordClaimer:
 
     def _check_pools(self, record: AllocationRecord) -> Result | None:
         """Returns a failure unless every address is in a permitted pool that does not exclude it."""
-        if record.addresses[1:] and any(each.range.size > 1 for each in record.addresses):
+        if record.addresses[1:] and any(address.range.size > 1 for address in record.addresses):
             return Result.failed(Reason.INVALID, "a block cannot be claimed together with other addresses")
-        for each in record.addresses:
-            found = self._find_pool(record.network, each)
-            if found is None:
-                detail = f"{each} is in no pool of network {record.network}"
-                if others := self._pools.at((each.family, each.range.start)):
+        for address in record.addresses:
+            location = self._find_pool(record.network, address)
+            if location is None:
+                detail = f"{address} is in no pool of network {record.network}"
+                if others := self._pools.at((address.family, address.range.start)):
                     detail += f", but network {others[0][0].network} has a pool for it"
                 return Result.failed(Reason.NOT_FOUND, detail)
-            pool, part = found
+            pool, part = location
             if self._only_pool not in {None, pool.name}:
-                return Result.failed(Reason.INVALID, f"{each} is in pool {pool.name}")
-            if meeting(part.excluded, each.range):
-                return Result.failed(Reason.INVALID, f"{each} is excluded from pool {pool.name}")
+                return Result.failed(Reason.INVALID, f"{address} is in pool {pool.name}")
+            if meeting(part.excluded, address.range):
+                return Result.failed(Reason.INVALID, f"{address} is excluded from pool {pool.name}")
         return None
 
     def _check_gateways(self, record: AllocationRecord) -> Result | None:
-        """
-        Returns a failure if a container's address is a gateway. Only keys of other clients may claim one.
-        """
+        """Returns a failure if a container's address is a gateway. Other clients may claim a gateway."""
         if not record.key.startswith(CNI):
             return None
-        for each, pool in self._pools_of(record):
-            if any((part.family, part.gateway) == (each.family, each.range.start) for part in pool.ranges):
-                detail = f"{each} is the gateway of pool {pool.name}. Restart the pod"
+        for address, pool in self._pools_of(record):
+            if any(
+                (part.family, part.gateway) == (address.family, address.range.start) for part in pool.ranges
+            ):
+                detail = f"{address} is the gateway of pool {pool.name}. Restart the pod"
                 return Result.failed(Reason.INVALID, detail)
         return None
 
@@ -366,27 +375,27 @@ class RecordClaimer:
 
     def _check_owners(self, record: AllocationRecord) -> Result | None:
         """Returns a failure if an address belongs to an unreachable member, which cannot transfer it."""
-        for each in record.addresses:
-            for (name, incarnation), _ in self._owners_of(record.network, each):
+        for address in record.addresses:
+            for (name, incarnation), _ in self._owners_of(record.network, address):
                 if (name, incarnation) in self._reachable:
                     continue
                 is_replaced = any(name == other for other, _ in self._reachable)
                 owner = f"an earlier identity of {name}" if is_replaced else f"{name}, which is unreachable"
-                return Result.failed(Reason.NOT_OWNER, f"{each} is owned by {owner}. Run weaveipam check")
+                return Result.failed(Reason.NOT_OWNER, f"{address} is owned by {owner}. Run weaveipam check")
         return None
 
-    def _owners_of(self, network: str, each: RecordedRange) -> list[tuple[tuple[str, str], Range]]:
+    def _owners_of(self, network: str, address: RecordedRange) -> list[tuple[tuple[str, str], Range]]:
         """Returns the name and incarnation of each owner of an address or block, with the owner's part."""
-        owners = self._owners.get(RingId(network, each.family))
-        return list(owners.within(each.range)) if owners else []
+        owners = self._owners.get(RingId(network, address.family))
+        return list(owners.within(address.range)) if owners else []
 
     def _pools_of(self, record: AllocationRecord) -> Iterator[tuple[RecordedRange, Pool]]:
         """Yields each address or block of a record with its pool, and skips those that are in no pool."""
-        for each in record.addresses:
-            if found := self._find_pool(record.network, each):
-                yield each, found[0]
+        for address in record.addresses:
+            if location := self._find_pool(record.network, address):
+                yield address, location[0]
 
-    def _find_pool(self, network: str, wanted: RecordedRange) -> tuple[Pool, PoolRange] | None:
+    def _find_pool(self, network: str, address: RecordedRange) -> tuple[Pool, PoolRange] | None:
         """
         Returns the innermost pool that contains an address or block, with the pool's matching range.
 
@@ -394,11 +403,11 @@ class RecordClaimer:
         """
         candidates = [
             (pool, part)
-            for pool, part in self._pools.overlapping(wanted.family, wanted.range)
-            if pool.network == network and wanted.range.start in part.range
+            for pool, part in self._pools.overlapping(address.family, address.range)
+            if pool.network == network and address.range.start in part.range
         ]
         return min(
-            candidates, key=lambda pair: (pair[1].range.size, pair[0].name != wanted.pool), default=None
+            candidates, key=lambda pair: (pair[1].range.size, pair[0].name != address.pool), default=None
         )
 
     def _request(self, record: AllocationRecord) -> dict[str, Any]:
@@ -406,8 +415,8 @@ class RecordClaimer:
         first = record.addresses[0]
         pools = {pool.name: pool for _, pool in self._pools_of(record)}
         names = (
-            self._preallocated.get((record.network, each.family, each.range.start))
-            for each in record.addresses
+            self._preallocated.get((record.network, address.family, address.range.start))
+            for address in record.addresses
         )
         body: dict[str, Any] = {
             "key": record.key,
@@ -450,14 +459,14 @@ def block_fields(family: Family, block: Range) -> dict[str, Any]:
     return {"address": format_address(family, block.start), "prefix_length": family.prefix_length(block.size)}
 
 
-def _in_use(held: AllocationRecord) -> Result:
-    addresses = ", ".join(map(str, held.addresses))
-    return Result.failed(Reason.IN_USE, f"key {held.key} has {addresses} at {held.node}")
+def _in_use(allocation: AllocationRecord) -> Result:
+    addresses = ", ".join(map(str, allocation.addresses))
+    return Result.failed(Reason.IN_USE, f"key {allocation.key} has {addresses} at {allocation.node}")
 
 
-def _key_conflict(held: AllocationRecord) -> Result:
-    addresses = ", ".join(map(str, held.addresses))
-    detail = f"key {held.key} already has {addresses} at {held.node}. Release it first"
+def _key_conflict(allocation: AllocationRecord) -> Result:
+    addresses = ", ".join(map(str, allocation.addresses))
+    detail = f"key {allocation.key} already has {addresses} at {allocation.node}. Release it first"
     return Result.failed(Reason.CONFLICT, detail)
 
 

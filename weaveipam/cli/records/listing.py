@@ -46,10 +46,8 @@ def list_reachable(keep: Callable[[AllocationRecord], object] = bool) -> list[Al
     return records
 
 
-class Holders:
-    """
-    An index of allocations by address, by key, and by cluster-wide name (a sticky name or cluster-wide key).
-    """
+class AllocationIndex:
+    """An index of allocations by address, by key, and by sticky name or cluster-wide key."""
 
     def __init__(self, records: Iterable[AllocationRecord]) -> None:
         self._by_range: dict[str, RangeIndex[AllocationRecord]] = {}
@@ -62,8 +60,8 @@ class Holders:
         """Adds an allocation to the index."""
         if record.network not in self._by_range:
             self._by_range[record.network] = RangeIndex()
-        for each in record.addresses:
-            self._by_range[record.network].add(each.family, each.range, record)
+        for address in record.addresses:
+            self._by_range[record.network].add(address.family, address.range, record)
         self._by_key[record.network, record.node, record.key] = record
         if record.unique_name:
             self._by_name[record.network, record.unique_name] = record
@@ -73,7 +71,11 @@ class Holders:
         index = self._by_range.get(record.network)
         if index is None:
             return []
-        return [held for each in record.addresses for held in index.overlapping(each.family, each.range)]
+        return [
+            allocation
+            for address in record.addresses
+            for allocation in index.overlapping(address.family, address.range)
+        ]
 
     def of_key(self, record: AllocationRecord, node: str) -> AllocationRecord | None:
         """Returns the allocation with the record's cluster-wide name, or else with its key on `node`."""

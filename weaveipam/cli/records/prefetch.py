@@ -45,8 +45,10 @@ def dense_blocks(
         for number, group in groupby(remaining, key=size.__rfloordiv__):
             addresses, block = list(group), Range(number * size, (number + 1) * size)
             is_dense = len(addresses) >= max(WANTED_MIN, DENSITY_MIN * size)
-            is_shared = bisect_left(claimed, block.stop) - bisect_left(claimed, block.start) > len(addresses)
-            if is_dense and not is_shared and tuple(meeting(free, block)) == (block,):
+            is_wanted_elsewhere = bisect_left(claimed, block.stop) - bisect_left(claimed, block.start) > len(
+                addresses
+            )
+            if is_dense and not is_wanted_elsewhere and tuple(meeting(free, block)) == (block,):
                 yield block
             else:
                 uncovered += addresses

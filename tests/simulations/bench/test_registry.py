@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from simulations.bench.parts import PARTS
-from simulations.bench.run_benchmark import run_part
+from simulations.bench.registry import BENCHMARKS
+from simulations.bench.run_benchmark import run_benchmark
 
 QUICK = ("allocating", "backup", "flood", "pausing", "ring", "sealing")
 
@@ -16,9 +16,9 @@ def test_a_part_fills_its_tables(name: str) -> None:
     """Each row has one value for each column."""
     told: list[str] = []
 
-    taken = run_part(name, PARTS[name], 0.0005, told.append)
+    taken = run_benchmark(name, BENCHMARKS[name], 0.0005, told.append)
 
-    assert told[0] == f"{name}: {PARTS[name].title}"
+    assert told[0] == f"{name}: {BENCHMARKS[name].title}"
     assert taken.tables
     for table in taken.tables:
         assert all(len(row.values) == len(table.columns) == len(row.bars()) for row in table.rows)

@@ -1,0 +1,86 @@
+"""
+The registry of the benchmarks that `make bench` runs.
+
+To add a benchmark, write a module with a `measure` function, and list it in `BENCHMARKS`. The keys of that
+mapping also identify the stored results, so they cannot be renamed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from simulations.bench import (
+    allocation_cost,
+    api_load,
+    backups,
+    blocks,
+    claims,
+    cni,
+    daemon_internals,
+    encryption,
+    exhaustion,
+    failover,
+    flood,
+    footprint,
+    gossip_load,
+    grpc,
+    history,
+    many_pools,
+    mass_start,
+    node_changes,
+    outage,
+    podnet,
+    pool_costs,
+    ring,
+    services,
+    stalls,
+    transfers,
+)
+from simulations.bench.bench import Bench
+from simulations.bench.results import Table
+
+Measure: TypeAlias = Callable[[Bench], Sequence[Table]]
+"""A function that runs a benchmark, typically for a minute or two, and returns its tables."""
+
+
+@dataclass(frozen=True, slots=True)
+class Benchmark:
+    """One benchmark."""
+
+    title: str
+    """A few words that describe what the benchmark measures."""
+    measure: Measure
+
+
+BENCHMARKS: Mapping[str, Benchmark] = {
+    "cni": Benchmark("ADD and DEL", cni.measure),
+    "podnet": Benchmark("Pod network setup", podnet.measure),
+    "allocating": Benchmark("Cost of an allocation", allocation_cost.measure),
+    "pools": Benchmark("Many pools in the daemon", pool_costs.measure),
+    "pausing": Benchmark("Allocation stalls", stalls.measure),
+    "history": Benchmark("Allocation history", history.measure),
+    "backup": Benchmark("Backup and restore", backups.measure),
+    "calling": Benchmark("gRPC compared with HTTP", grpc.measure),
+    "inside": Benchmark("Daemon internals", daemon_internals.measure),
+    "ring": Benchmark("Ring operations", ring.measure),
+    "rushing": Benchmark("Mass pod start", mass_start.measure),
+    "outage": Benchmark("Power failure", outage.measure),
+    "moving": Benchmark("Address transfers", transfers.measure),
+    "dividing": Benchmark("Pool fragmentation", blocks.measure),
+    "claiming": Benchmark("Cluster API claims", claims.measure),
+    "balancing": Benchmark("LoadBalancer address assignment", services.measure),
+    "failover": Benchmark("LoadBalancer failover", failover.measure),
+    "watching": Benchmark("API server load", api_load.measure),
+    "noting": Benchmark("Node updates", node_changes.measure),
+    "leading": Benchmark("Controller leader change", many_pools.new_leader),
+    "instances": Benchmark("Many NetworkInstances", many_pools.more_instances),
+    "weavepools": Benchmark("Many WeavePools", many_pools.more_pools),
+    "exhausting": Benchmark("Pool exhaustion", exhaustion.measure),
+    "gossiping": Benchmark("ADD under gossip load", gossip_load.measure),
+    "flood": Benchmark("ADD during a datagram flood", flood.measure),
+    "sealing": Benchmark("Encryption", encryption.measure),
+    "footprint": Benchmark("Resource usage", footprint.measure),
+}
+"""All benchmarks in running order, keyed by the name that `--only` accepts."""

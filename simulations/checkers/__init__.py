@@ -6,5 +6,6 @@ responses, injected faults, and the state that daemons report. It never reads a 
 works for both simulated and real clusters. Many checks apply only once the cluster has *settled*, which means
 that all faults are over and the daemons have had time to converge.
 
-`base` defines the interface, and `uniqueness`, which detects duplicate IPs, is a good first example.
+A client identifies its allocation by a *key*, such as a container ID. `base` defines the interface of a
+checker, and `uniqueness`, which detects duplicate IPs, is a good first example.
 """

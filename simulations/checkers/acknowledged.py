@@ -1,9 +1,11 @@
 """
 Tracks the allocations that daemons have acknowledged to their clients.
 
-Several checkers need to know which addresses a key is guaranteed to hold. The guarantee starts with the
-response, and ends when the client requests a release, unless the release is rejected. An allocation with a
-TTL is guaranteed for that time, counted from the request, and may or may not exist afterwards.
+Several checkers need to know which addresses a key (a client's name for its allocation) is guaranteed to
+hold. The guarantee starts with the response, and ends when the client requests a release, unless the release
+is rejected. An allocation with a TTL is guaranteed for that time, counted from the request, and may or may
+not exist afterwards. A power failure ends the guarantee unless the allocation is *durable*, and the loss of a
+disk always ends it.
 
 If a release overlaps with another request for the same key, the responses may arrive in a different order
 than the requests took effect, so they guarantee nothing.
@@ -35,7 +37,9 @@ Holder = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """An acknowledged allocation."""
+    """
+    The addresses that a daemon has acknowledged for a key, and the period for which they are guaranteed.
+    """
 
     addresses: tuple[Address, ...]
     durable: bool
@@ -51,7 +55,7 @@ class TrackedRequest:
 
     asked: Asked
     held: Held | None = None
-    """The key's guaranteed allocation just before the response or, for a release, before the request."""
+    """The key's guarantee, if any, just before the response. For a release, it is that before the request."""
     may_be_outdated: bool = False
     """
     Whether the response may be outdated when it arrives.
@@ -159,6 +163,7 @@ class Acknowledged:
         return tracked
 
     def _apply_loss(self, fact: PowerLost | RecordsLost) -> None:
+        """Drops the guarantees that a power failure or a lost disk ends, and distrusts pending responses."""
         for tracked in self._pending.values():
             if tracked.asked.machine == fact.machine:
                 tracked.may_be_outdated = True

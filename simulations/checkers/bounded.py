@@ -1,8 +1,10 @@
 """
-Checks that the ring stays small: its size must depend on members and allocations, not on history.
+Checks that the map of address ownership stays small, however long the cluster has been running.
 
-The size of a ring is its number of *runs*, which are contiguous ranges with one owner. Transfers fragment the
-ring, and idle daemons defragment it again by giving small isolated runs (*islands*) to an adjacent owner.
+That map is called the *ring*, and its size is its number of *runs*, which are contiguous ranges with one
+owner. Transfers between daemons fragment the ring. Idle daemons defragment it again, by giving small isolated
+runs to the owner of the adjacent addresses. Once a cluster has been idle for long enough, the size of its
+ring must therefore depend only on its members, pools and allocations.
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
 
 DEFRAGMENT_PASSES = 5
 """
-The number of defragmentation passes after which every island has reached its final owner.
+The number of defragmentation passes after which every isolated run has reached its final owner.
 
-Two passes suffice unless two grants cross each other.
+Two passes suffice unless two daemons transfer runs to each other at the same time.
 """
 
 
@@ -44,14 +46,14 @@ def quiet_s(settings: AllocationSettings) -> float:
 
 class Bounded:
     """
-    Checks the number of runs in each ring of a settled cluster against an upper bound.
+    Checks the number of runs in each ring against an upper bound, once all faults are over.
 
-    The bound also holds if some owners are permanently lost. Their runs stay unchanged, including the runs
-    that they were transferring. Each of those can split the run of another member, so the bound allows one
-    extra run for it.
+    The bound allows two runs per member and pool range, and one run per allocated address. There are two
+    further allowances:
 
-    A `per_node` block is a separate run and can split the range around it, so the bound allows two extra runs
-    for each block.
+    - The runs of a permanently lost daemon stay unchanged, including those that it was transferring. Each of
+      them counts twice, because it can also split the run of another member.
+    - In a pool with `per_node`, the block of each node counts twice for the same reason.
     """
 
     name = "bounded"

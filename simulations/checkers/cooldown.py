@@ -1,7 +1,8 @@
 """
 Checks that a released address is not reused during its cooldown while other addresses are free.
 
-Early reuse is allowed in three cases:
+The *cooldown* is the time for which a daemon leaves a released address unused, so that caches and firewall
+rules can forget its previous user. Such an address is *cooling*. Early reuse is allowed in three cases:
 
 - The machine has lost power or its disk, because cooldowns are not on stable storage.
 - The address has moved to another daemon that had no other free address.
@@ -40,7 +41,8 @@ FREE_THRESHOLD = 8
 """
 The number of free addresses above which a daemon has no reason to allocate a cooling address.
 
-If it has fewer, they may have come back from a daemon that had no other free addresses.
+A daemon with fewer is not checked. Its free addresses may be recently released ones that went to another
+daemon in need and then came back, which ends their cooldown.
 """
 
 
@@ -104,6 +106,7 @@ class Cooldown:
                 pass
 
     def _check_reuse(self, asked: Asked, given: KeyAllocated) -> Iterator[str]:
+        """Reports an address that its daemon has allocated to a new key too soon after releasing it."""
         is_repeat = self._first_request.get((asked.machine, asked.key)) != asked.request
         if is_repeat or (given.free_before or 0) <= FREE_THRESHOLD:
             return

@@ -1,9 +1,13 @@
 """
-Checks that acknowledged allocations persist: a release must return the addresses that were allocated.
+Checks that a daemon does not forget an allocation that it has acknowledged to a client.
 
-Allocations may be lost with a disk. Pod addresses may also be lost in a power failure, which ends the pods
-too. A daemon that leaves the cluster must transfer its durable allocations, and must not leave while a pod
-holds an address.
+The test is the key's release, whose response must list the addresses that were allocated. There are two
+exceptions: any allocation may be lost with a disk, and a pod's allocation may be lost in a power failure,
+which ends the pod too. A *durable* allocation, such as that of a virtual machine, must survive a power
+failure.
+
+A daemon that leaves the cluster must transfer its durable allocations to another daemon, and must not leave
+while a pod holds an address.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """
 Tracks the electors (voting members) of a cluster, and detects the loss of their quorum.
 
-When a quorum is lost, decisions and sticky names can be lost with it, so several checkers then relax their
-checks.
+The electors store the cluster's consensus decisions and its sticky names. If a quorum of them loses its data,
+no protocol can preserve that state, so several checkers then relax their checks. This module tells them when.
+
+Members are tracked by *identity*, which is a node name plus an incarnation number. A daemon gets a new
+identity when it loses its disk.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ class Electorate:
         self.was_broken = False
         """Whether `is_broken` was ever true."""
         self._lost_at_replication: int | None = None
-        """The size of `lost` when the cluster was last fully replicated, or None if it never was."""
+        """The size of `lost` when all data was last known to be replicated, or None if it never was."""
         self._identities: dict[str, Peer] = {}
         """The latest identity of each machine."""
         self._known: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}

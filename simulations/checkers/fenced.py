@@ -1,10 +1,17 @@
 """
 Checks that address conflicts occur only after a daemon has lost its records.
 
-Daemons report two kinds of conflict: *duplicate* addresses, which two keys hold, and *foreign* addresses,
-which are in use at a daemon that does not own them. The owner of a foreign address has *lent* it, and
-withholds it from allocation. The module also checks that an owner withholds no more addresses than it has
-lent.
+A daemon with a lost or restored disk can end up with allocations that contradict the rest of the cluster. The
+daemons detect that and contain it, and report these counts:
+
+- *Duplicate* addresses are held by two keys. Only a restored snapshot can excuse them.
+- *Foreign* addresses are in use at a daemon that does not own them. Only a lost disk or host can excuse them,
+  unless they are duplicates too.
+- *Lent* addresses are the same addresses as their owner sees them. The owner *withholds* them, which means
+  that it does not allocate them. It must not withhold any others, unless a pool change may still be waiting
+  for a lost daemon.
+
+The counts are checked once all faults are over and the cluster has had time to converge.
 """
 
 from __future__ import annotations
@@ -21,11 +28,13 @@ class Fenced:
 
     def __init__(self) -> None:
         self._has_lost_disk = False
-        """Whether a daemon has lost its disk. There may then be no daemon left to grant its ranges."""
+        """Whether a daemon has lost its disk, after which no daemon may be able to transfer its addresses."""
         self._restored = False
         """Whether a daemon was restored from a snapshot."""
         self._has_pool_changes = False
-        """Whether a pool change was requested. A change withholds addresses while it waits for a daemon."""
+        """
+        Whether a pool change was requested. Daemons withhold the addresses that a pending change removes.
+        """
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, RecordsLost):

@@ -1,6 +1,11 @@
 """
 Checks that all daemons return the same addresses for a cluster-wide key or a shared address.
 
+An ordinary key is known only to the daemon that allocated it. A *cluster-wide key*, in contrast, can be
+requested and released at any daemon. A *shared address* is used by several containers on different hosts, as
+during the live migration of a virtual machine. Both are implemented as sticky names, so their facts are
+called `NameRequested` and `NameResult`.
+
 No other key may have those addresses. A key is guaranteed to hold its addresses from the response until a
 client requests their release or a daemon loses its records. A response that overlaps with either event may be
 outdated when it arrives, but it must still have been correct at some moment during its request.
@@ -52,9 +57,9 @@ class Keys:
         """The keys whose release was forwarded to all members."""
         self._unsure: set[str | None] = set()
         """
-        The keys that a late duplicate of a release may still release.
+        The keys without any guarantee, because a delayed duplicate of their release may still arrive.
 
-        A restarted daemon cannot recognize such a message as a duplicate.
+        A daemon that has restarted in the meantime cannot recognize such a message as a duplicate.
         """
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
@@ -82,7 +87,7 @@ class Keys:
                 pass
 
     def _start_request(self, asked: NameAsked) -> None:
-        """Records a request. A release ends the key's guarantee, and outdates overlapping allocations."""
+        """Records a request. A release ends the key's guarantee, even for requests that are still pending."""
         if asked.body is None:
             self._invalidate(lambda other: other.name == asked.name and asked.key in {None, other.key})
         elif asked.key in self._unsure or any(
@@ -100,6 +105,9 @@ class Keys:
         self._outdated.update(number for number, asked in self._pending.items() if matches(asked))
 
     def _check_response(self, asked: NameAsked, response: NameResult) -> Iterator[str]:
+        """
+        Reports a response that contradicts an existing guarantee, and records the guarantee that it gives.
+        """
         is_outdated = asked.request in self._outdated
         self._outdated.discard(asked.request)
         if asked.body is None or not response.addresses:

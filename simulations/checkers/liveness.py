@@ -17,7 +17,8 @@ RESPONSE_S = 30.0
 """
 Seconds within which a daemon that runs without interruption must respond to a request.
 
-This covers the wait that requests specify, and at least as much again for slow disks and slow machines.
+This covers the timeout that clients set on their requests, and at least as much again for slow disks and slow
+machines.
 """
 VALID_REFUSALS = CLIENT_ERRORS | {"exhausted"}
 """The reasons for which a request may still be rejected after the cluster has settled."""
@@ -36,7 +37,7 @@ class Liveness:
         self._paused_at: dict[str, float] = {}
         """For each machine, when its daemon was last seen paused."""
         self._has_absent_owners = False
-        """Whether an identity is gone. Its sticky names are unavailable until it is removed."""
+        """Whether a daemon or its disk was lost. Requests for its sticky names fail until it is removed."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         asked = self._pending.on_fact(fact)

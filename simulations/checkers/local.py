@@ -1,8 +1,9 @@
 """
 Checks that a daemon with a free address allocates it immediately, whatever the network does.
 
-There are two exceptions. An invalid request is rejected. A durable request may wait on a daemon that has
-replaced an earlier identity, because only the electors know whether the key already has an address.
+This is what lets a node keep working during a network partition. There are two exceptions. An invalid request
+is rejected. A request for a durable allocation may also have to wait if the daemon has lost its earlier
+state, because only the electors (voting members) then know whether the key already has an address.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
 """
 Checks that a node that is down blocks only the requests that need its own addresses.
 
-While a quorum of the electors is connected, daemons must promptly create and widen pools, and serve every
-client. That includes the clients of new daemons, and clients with new sticky names. Names that were requested
-earlier are exempt, because they may belong to a node that is down.
+While a quorum of the electors (voting members) is connected, daemons must promptly create and widen pools,
+and serve every client. The simulator announces these periods with `QuorumConnected` facts.
+
+The check includes the clients of new daemons, and clients with new *sticky names*, which keep their addresses
+from one pod to the next. Names that were requested before the period are exempt, because they may belong to a
+node that is down.
 """
 
 from __future__ import annotations

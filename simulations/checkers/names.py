@@ -1,7 +1,9 @@
 """
 Checks that a sticky name keeps its addresses from the first response on, and stays released once released.
 
-Two cases are exempt, because no protocol can guarantee this in them:
+A *sticky name*, such as that of a StatefulSet pod, gets the same addresses on whichever node it is requested.
+One daemon holds the name, and the electors (voting members) store copies of it. Two cases are exempt from the
+check, because no protocol could preserve the name in them:
 
 - A quorum of the electors is lost, and so is a daemon that may have held the name, so all copies may be gone.
   This does not excuse the loss of a single daemon after the name was replicated, even if that daemon was the
@@ -43,7 +45,10 @@ class _Name:
     """Whether the name had these addresses when the cluster was last fully replicated."""
     holders: set[Peer] = field(default_factory=set)
     """
-    The daemons that may hold the name: the last to respond, and all that were asked or received it since.
+    The daemons that may currently hold the name.
+
+    These are the daemon that served it last, and every daemon that has since received a request for the name
+    or become its owner.
     """
 
 
@@ -96,6 +101,7 @@ class Names:
             self._exempt_names_of(self._electorate.lost)
 
     def _exempt_names_of(self, lost: set[Peer]) -> None:
+        """Stops tracking the names that a lost daemon may have held, unless a replica must have survived."""
         is_one_loss = self._electorate.losses_since_replication <= 1
         self._names = {
             key: name

@@ -2,15 +2,18 @@
 Checks that no two running daemons claim to own the same address.
 
 A small cluster is checked on every change of ownership, and a large one whenever all daemons are observed.
-Daemons that an operator is removing are ignored, because they may not know of their removal yet. If a
-snapshot was restored out of reach of up-to-date members, two daemons may claim the same range until they
-reconnect, so the check is then postponed until the cluster has settled.
+There are three exceptions:
 
-A consensus decision can take two kinds of addresses before their owner learns of it: unused name addresses
-(the reserved range to which sticky names are hashed), and addresses that the owner withholds for a pool
-change, which a later pool may reuse. The former owner cannot allocate them, but still reports them as its
-own. Its claim is *overruled*, because another daemon got the addresses through a decision that the former
-owner does not know yet. An overruled claim is a violation only once the cluster has settled.
+- Daemons that an operator is removing are ignored, because they may not know of their removal yet.
+- If a snapshot was restored while no up-to-date member was reachable, two daemons may claim the same range
+  until they reconnect. The check is then postponed until all faults are over and the cluster has settled.
+- A consensus decision can reassign some addresses before their owner learns of it. The former owner still
+  reports them as its own, which is harmless because it cannot allocate them. Its claim is *overruled*, and
+  counts as a violation only once the cluster has settled.
+
+The last exception covers addresses that a pool change has removed, which a later pool may reuse. It also
+covers the reserved range `NAMES`, whose addresses only determine which daemon is responsible for a sticky
+name.
 """
 
 from __future__ import annotations

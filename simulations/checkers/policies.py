@@ -1,8 +1,13 @@
 """
 Checks that daemons enforce pool policies, such as exclusions, reservations, selectors and node limits.
 
-The module reimplements pool selection independently of the daemon. A request consists of *wants*, each of
-which asks for one address or block.
+The module reimplements pool selection independently of the daemon, and compares the results in both
+directions: an allocation must obey the policies, and a request that they allow must not be rejected as
+impossible.
+
+A request consists of `Want` objects, or *wants*, each of which asks for one address or block. A want can
+specify pools by name or by label, an index into a pool, or the ranges `within` which the result must lie. If
+it is `ranged`, any one address in those ranges will do.
 
 After a pool has changed, any of its definitions may apply, because an unreachable daemon learns of the change
 late. Only the first response for a key is checked, because the key may later be transferred to a node that
@@ -313,7 +318,7 @@ def _violated_policy(
 
 
 def _why_unavailable(pool: Pool, pool_range: PoolRange, request: Allocate, want: Want, span: Range) -> str:
-    """Returns why a pool keeps an address from this request, or an empty string if it does not."""
+    """Returns why a pool excludes or reserves an address for this request, or an empty string."""
     exact = want.index is not None or want.within == (span,)
     if any(addresses.meet(span) for addresses in pool_range.excluded):
         return f"pool {pool.name} excludes it"

@@ -1,9 +1,12 @@
 """
 Checks that a connected quorum keeps making decisions, despite competing proposers and high latency.
 
-While pool changes are pending, one of them must complete within a bound that depends only on the round-trip
-time. Once the creation of a pool has been confirmed, no daemon may reject a request on the grounds that the
-pool does not exist.
+Pool changes are decided with Paxos, in which proposers can interrupt each other indefinitely. While changes
+are pending, one of them must therefore complete within a bound that depends only on the round-trip time. Once
+the creation of a pool has been confirmed, no daemon may reject a request on the grounds that the pool does
+not exist.
+
+Both checks apply only during the periods that the simulator announces with a `QuorumReachable` fact.
 """
 
 from __future__ import annotations
@@ -23,8 +26,9 @@ from simulations.simulator.facts import (
 )
 
 DECISION_S = 5.0
-# The time allowed for a decision is `DECISION_S` seconds plus `DECISION_TRIPS` round trips.
+"""The fixed part of the time that a decision may take, in seconds."""
 DECISION_TRIPS = 15
+"""The number of round trips that a decision may take in addition."""
 
 
 def decision_s(round_trip_s: float) -> float:

@@ -1,13 +1,14 @@
 """
 Checks that durable allocations and sticky names survive the loss of any one disk.
 
-A *statement* is a successful response, which says either that a key has certain addresses or that it is
-released. A statement must stay true until the client requests the opposite. An ordinary key belongs to the
-node name at which it was requested, so its statement also applies to later identities of that node. A *loss*
-occurs when a disk is replaced, damaged or restored from a snapshot, or when a daemon is lost, is removed or
-leaves.
+Daemons replicate these *records* to other members, because their users, such as virtual machines, outlive a
+host. The checker remembers the latest successful response for each key, which it calls a *statement*: either
+the key has certain addresses, or it is released. A statement must stay true until the client requests the
+opposite. An ordinary key belongs to the node name at which it was requested, so its statement still applies
+after that node has been reinstalled.
 
-A loss excuses a broken statement only if no protocol could have preserved it:
+A *loss* occurs when a disk is replaced, damaged or restored from a snapshot, or when a daemon is lost, is
+removed or leaves. A loss excuses a broken statement only if no protocol could have preserved it:
 
 - The statement was not replicated yet, and the lost disk may have held the key. A statement counts as
   replicated once the cluster has been healthy for a while after it (`Replicated`). The allocation of a
@@ -60,7 +61,7 @@ from simulations.simulator.facts import (
 REDUNDANT_ELECTORS_MIN = 3
 """The smallest number of electors for which every quorum includes at least two disks."""
 QUIET_S = 1.0
-"""Seconds after a response during which a key's listings are not checked, because a name may be moving."""
+"""Seconds after a response before the key is compared with the daemons' lists, as it may still be moving."""
 
 
 @dataclass(slots=True)
@@ -81,7 +82,7 @@ class _Key:
     overlaps_loss: bool = False
     """Whether a disk was lost during the pending request, so that the response may come from that disk."""
     quiet_at: float = 0.0
-    """The time from which the daemons' listings of the key can be checked."""
+    """The time from which the key can be compared with the allocations that the daemons list."""
 
 
 class Records:
@@ -134,6 +135,7 @@ class Records:
     # Losses
 
     def _follow_cluster(self, fact: Fact) -> None:
+        """Tracks the electors, the daemons' identities and the losses that a fact reports."""
         match fact:
             case Elected():
                 self._electors[fact.machine] = len(fact.electors)
@@ -204,7 +206,7 @@ class Records:
             key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
 
     def _release_other(self, asked: Asked, response: KeyReleased) -> Iterator[str]:
-        """Checks and records the release of one of the keys in `_other_durable`."""
+        """Checks and records the release of a durable key by one of the regular clients."""
         key = self._keys.setdefault(asked.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
             addresses = _format(response.addresses)
@@ -223,7 +225,9 @@ class Records:
                 yield from self._report("taken", key, text)
 
     def _audit(self, fact: Replicated) -> Iterator[str]:
-        """Marks the statements that are old enough as replicated, and compares them with the listings."""
+        """
+        Marks the statements that are old enough as replicated, and compares them with the daemons' lists.
+        """
         self._is_redundant = True
         listed: dict[str, list[Holding]] = {}
         for holding in fact.holdings:  # a daemon renames a duplicate key to `KEY of NODE`
@@ -238,7 +242,7 @@ class Records:
                     yield from self._compare(name, key, holdings)
 
     def _compare(self, name: str, key: _Key, holdings: Sequence[Holding]) -> Iterator[str]:
-        """Reports a key whose listings differ from its latest statement."""
+        """Reports a key for which the daemons list something other than its latest statement."""
         if key.addresses is None:
             return
         wrong = [holding for holding in holdings if holding.addresses != key.addresses]

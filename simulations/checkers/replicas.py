@@ -1,9 +1,11 @@
 """
 Checks that a replicated durable allocation survives the loss and removal of any one daemon.
 
-An observation with the flag `replicated` means that the cluster is connected and has had time to replicate,
-so all durable allocations in it count as replicated. A durable cluster-wide key counts as replicated as soon
-as its response arrives, provided that no daemon has been lost since the last such observation.
+A *durable* allocation, such as the address of a virtual machine, must outlive its host, so its daemon copies
+it to other members in the background. The simulator sets the flag `Observed.replicated` when it queries a
+cluster that is connected and has had time to do that. All durable allocations in such an observation count as
+replicated. So does a durable cluster-wide key as soon as its response arrives, provided that no daemon has
+been lost since the last such observation.
 
 The next such observation must contain each of these allocations with the same addresses, unless a client has
 requested its release or more than one daemon was lost in between.

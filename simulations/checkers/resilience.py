@@ -1,9 +1,13 @@
 """
 Checks that a cluster regains its fault tolerance after nodes have failed.
 
-Once the cluster has had time to adapt, its electors must tolerate as many further failures as those of a new
-cluster of its live members. Every member that is down must also be marked as absent, so that it does not
-block later removals. A cluster that fails this check still works, but only until the next node fails.
+Decisions need a majority of the electors (voting members), so the cluster must replace electors that are
+down. Once it has had time for that, its electors must tolerate as many further failures as those of a new
+cluster of its live members.
+
+The removal of a member also needs a response from every other member, unless a decision has *marked* that
+member as absent. Every member that is down must therefore be marked. A cluster that fails either check still
+works, but only until the next node fails.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ class Resilience:
 
 def weaknesses(quiet: Quiet) -> Iterator[str]:
     """Yields a message for each way in which a cluster is less resilient than a newly formed one."""
-    # The live electors beyond those that a quorum needs.
+    # The number of live electors that can fail before the quorum is lost.
     tolerated = len(quiet.live.intersection(quiet.electors)) - len(quiet.electors) // 2 - 1
     if quiet.new_electors > 2 and tolerated < quiet.new_electors // 2:  # noqa: PLR2004 - fewer tolerate nothing
         electors = ", ".join(peer.name + ("" if peer in quiet.live else " (down)") for peer in quiet.electors)

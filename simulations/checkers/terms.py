@@ -1,9 +1,12 @@
 """
-Checks that an allocation with a TTL does not expire before the end of its term.
+Checks that an allocation with a TTL does not expire early.
 
 Every request for the key restarts the TTL. Other checkers verify that a renewal returns the same addresses,
 and that no other key gets them. Durable allocations are not checked, because they may be transferred to
-another daemon. If clocks drift or jump, the facts must compensate with a shorter `KeyAllocated.guaranteed_s`.
+another daemon.
+
+A daemon measures the TTL with its own clock. If clocks drift or jump, the simulator must therefore report a
+shorter time in `KeyAllocated.guaranteed_s`.
 """
 
 from __future__ import annotations

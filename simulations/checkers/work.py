@@ -1,12 +1,16 @@
 """
-Checks that the cluster is work conserving: `exhausted` means that no reachable daemon has a free address.
+Checks that a request is rejected as `exhausted` only if no reachable daemon has a free address.
 
-The check is conservative. A daemon counts as a possible donor only if it was reachable and had spare
-addresses at every observation, from the one before the request to the one after the refusal. Each time, it
-must have had more free addresses than all clients requested between two observations.
+A daemon that runs out of addresses must get more from another daemon, the *donor*. In scheduling terms, the
+cluster must be *work conserving*, which gives this checker its name.
+
+The checker sees the daemons' free addresses only at periodic observations, so it must be conservative. A
+daemon counts as a possible donor only if it was reachable and had spare addresses at every observation, from
+the one before the request to the one after the refusal. Each time, it must have had more free addresses than
+all clients requested between two observations.
 
 No daemon counts as a donor if a pool has both IP families, because daemons report one total for both. The
-same applies during a pool change, which withholds addresses.
+same applies during a pool change, because daemons stop allocating the addresses that it would remove.
 """
 
 from __future__ import annotations
@@ -29,7 +33,9 @@ from simulations.simulator.pools import is_dual_stack
 from weaveipam.core.protocol.values import Pool
 
 MARGIN = 4
-"""The extra free addresses that a donor must have, because some may be newly released or in transfer."""
+"""
+The extra free addresses that a donor must have, because some may be newly released or being transferred.
+"""
 
 
 class Work:
@@ -85,7 +91,9 @@ class Work:
         self._limited = self._limited or any(pool.node_limit is not None or pool.per_node for pool in pools)
 
     def _is_checked(self, asked: Asked) -> bool:
-        """Returns whether any single address satisfies a request, and no pool has a per-node limit."""
+        """
+        Returns whether the check applies: any one address satisfies the request, and no node has a limit.
+        """
         if not asked.is_allocation or asked.size > 1:
             return False
         request = asked.body

@@ -1,8 +1,12 @@
 """
-Test cases that show that each safety rule is necessary.
+Test cases that show that each of the daemon's safety rules is necessary.
 
-Each case pairs a rule set from `weakened_rules`, in which one rule is disabled, with a *world* (a small model
-cluster) in which the model checker then finds a counterexample. `explore --without NAME` runs one case.
+A rule is necessary if something goes wrong without it. Each case therefore pairs a rule set from
+`weakened_rules`, in which one rule is disabled, with a *world* (a small model cluster) in which the model
+checker then finds a counterexample. `explore --without NAME` runs one case.
+
+The members of a world have one-letter names, such as a, b and x, and its addresses are small integers. A
+*grant* transfers an address to another member. `worlds.World` explains the fields.
 """
 
 from __future__ import annotations
@@ -29,8 +33,10 @@ class Case:
 
 
 _INSIDE_POOL = (Invariant.INSIDE,)
+"""The invariants for cases in which the missing rule leaves an address in use outside the pool."""
 
 _SMALL = World(seeds="abx", owners="bx", crashing="x", crashes_max=1, grants_max=1, decisions_max=1)
+"""Three members, of which x may grant its address to another member and may crash."""
 
 _UNSEEN_GRANT = World(
     seeds="abcx",
@@ -59,7 +65,9 @@ _MINORITY_PROPOSAL = World(
 _OWNER_UNASKED = replace(
     WORLDS["owner-away"], beginning=("a proposes no pool", *promise_steps("a", "b"), "a waits no longer")
 )
-"""a proposes to delete the pool, and continues without the promise of c, which owns the only address."""
+"""
+Member a proposes to delete the pool, and continues without the promise of c, which owns the only address.
+"""
 
 CASES: Mapping[str, Case] = MappingProxyType(
     {

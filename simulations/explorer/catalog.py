@@ -1,11 +1,19 @@
 """
 The worlds that the model checker explores.
 
-A world is a small cluster whose members have one-letter names, and whose addresses are small integers. Most
-worlds start with scripted steps (`beginning`) that lead close to a critical interleaving, which would
-otherwise be too deep for an exhaustive search. The docstring of a world describes that situation.
+A *world* is a small cluster whose members have one-letter names, and whose addresses are small integers. Most
+worlds start with a script of steps that leads close to a critical interleaving, which would otherwise be too
+deep for an exhaustive search. Each step in a script is a prefix of a label from `step_labels` or `choices`.
+The docstring of a world describes the situation after its script.
 
-`worlds.World` explains the fields, and `docs/design/safety.md` explains ballots, promises and names.
+`worlds.World` explains the fields. The descriptions use these terms from `docs/design/safety.md`:
+
+- A *grant* transfers an address from one member to another.
+- Members make *decisions* with Paxos. A proposer starts a *ballot*, collects *promises*, and then asks the
+  members to *accept* its proposal. The *electors* are the members whose votes count.
+- A member *withholds* (stops allocating) the addresses that a proposal would remove from the pool.
+- In the worlds about sticky *names*, each address represents one name. The electors store a record of each
+  name that is in use, and a *tombstone* when it is released.
 """
 
 from __future__ import annotations
@@ -30,7 +38,7 @@ _SECOND_PROPOSER = World(
     decisions_max=1,
     beginning=("x crashes", "a proposes the removal of x", "b hears from a: promise"),
 )
-"""a and b successively propose to remove x, and only b may know of a certain grant by x."""
+"""Members a and b successively propose to remove x, which may have made a grant that only b knows of."""
 
 _CHAIN = World(
     seeds="abcx",
@@ -122,7 +130,7 @@ _PASSED_OVER = World(
         "a crashes",
     ),
 )
-"""a has crashed as the only elector that had admitted n, and the only one that had accepted its proposal."""
+"""Member a has crashed. No other elector has admitted n, or has accepted the proposal that n has accepted."""
 
 _UNKNOWN_NEWCOMER = World(
     seeds="bcdefgy",
@@ -149,9 +157,7 @@ _UNKNOWN_NEWCOMER = World(
         *(f"b hears from {name}: I have accepted" for name in "cdefgm"),
     ),
 )
-"""
-The newcomer n has accepted a proposal, and members that do not know n make the decision with that number.
-"""
+"""The newcomer n has accepted a proposal, but members that do not know n decide on a different one."""
 
 _DUPLICATE_MESSAGES = World(
     seeds="a",
@@ -175,7 +181,9 @@ _ABANDONED_DELETION = World(
     decisions_max=1,
     beginning=("a proposes no pool", *promise_steps("a", "b")),
 )
-"""a has accepted its own proposal to delete the pool, and may propose a larger pool before b accepts."""
+"""
+Member a has accepted its own proposal to delete the pool, and may propose a larger pool before b accepts.
+"""
 
 _REPEATED_DELETION = World(
     seeds="abc",
@@ -207,7 +215,7 @@ _BOTH_GROW = World(
     ),
 )
 """
-Both members have accepted that a gets the pool's new address, but b may still propose to get it instead.
+Both members have accepted that a owns the pool's new address, but b may still propose itself as the owner.
 """
 
 _MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=OperatorClaim.WRONG)
@@ -229,7 +237,7 @@ _FAULTLESS = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_m
 """A template with three electors, in which no member crashes and no address is granted."""
 
 _TWO_POOLS = replace(_FAULTLESS, proposers="ab", extents=(Range(0, 2),))
-"""a and b both propose to widen the pool, each with itself as the owner of the new address."""
+"""Members a and b both propose to widen the pool, each with itself as the owner of the new address."""
 
 _OUTVOTED = replace(
     _TWO_POOLS,
@@ -243,7 +251,7 @@ _OWNER_UNREACHABLE = replace(
 """A quorum wants to delete the pool, but the remaining member, c, owns its only address."""
 
 _ALL_WITHHOLD = ("a proposes no pool", *promise_steps("a", "bc"), *promise_steps("a", "bc", asked=2))
-"""The steps after which all members withhold the addresses of the pool that a wants to delete."""
+"""The steps in which a proposes to delete the pool, and all members stop allocating from it."""
 
 _OWNER_LEFT_OUT = replace(_OWNER_UNREACHABLE, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
 """A quorum has accepted the deletion of the pool. The owner, c, may receive another ballot first."""
@@ -343,7 +351,7 @@ _UNKNOWN_DECISION = replace(
 """Two of three electors have made a decision that the third, c, knows nothing about."""
 
 _NAMES = replace(_FAULTLESS, owners="c", users="ac", proposers="a", names=True)
-"""a may take over the unused names of c, while c may start to use its name."""
+"""Member a may take over the unused names of c, while c may start to use its name."""
 
 _NAMES_ASKED = ("a proposes to take the unused names of c", *promise_steps("a", "b"), "a waits no longer")
 """The steps in which a proposes to take over the unused names of c, and b promises."""
@@ -352,7 +360,7 @@ _NAMES_TAKEN = (*promise_steps("a", "b", asked=2), "a waits no longer")
 """The steps of the second round of that ballot, in which the electors list their names."""
 
 _NAME_CLAIMED = ("c claims 0", "c hears from c: store", "c hears from c: I have stored")
-"""The steps in which c claims the name 0 and, as an elector, stores it itself."""
+"""The steps in which c asks the electors to store the name 0, and stores it as one of those electors."""
 
 _NAME_TAKEN = replace(
     _NAMES,

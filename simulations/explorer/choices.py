@@ -1,8 +1,10 @@
 """
 Enumerates the spontaneous steps of a member, which are all steps other than receiving a message.
 
-They include crashes and restarts, grants (transfers of addresses), client requests and operator commands. The
-`World`, which describes the model cluster, limits which of them can happen, and the `Shell` executes them.
+The model checker needs every step that could happen next in a state. Spontaneous steps include crashes and
+restarts, grants (transfers of addresses), client requests, and the proposals that operator commands trigger.
+The `World`, which describes the model cluster, limits which of them can happen, and the `Shell` executes
+them. Each step has a label, which counterexamples show and the scripts of worlds refer to.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ class Scene(NamedTuple):
 def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
     """Yields all spontaneous steps of one member, including operator commands, in a fixed order."""
     me = member.me.name
-    # In this module, `me in (members or me)` treats an empty list of names as "all members".
+    # In this module, `me in (world.crashing or me)` and similar tests treat an empty list as "all members".
     if len(world.peers) - len(scene.running) < world.crashes_max and me in (world.crashing or me):
         yield f"{me} crashes", partial(_crash, member)
     if world.restarts and (member.proposal or member.admitted_by):
@@ -57,7 +59,8 @@ def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterato
         yield f"{me} renews its tokens", partial(shell.renew, member)
     if me in world.newcomers:
         yield f"{me} asks to be admitted", partial(shell.request_admission, member)
-    # The modulo discounts the decision numbers that survivors skip after a loss of quorum.
+    # After a loss of quorum, the surviving members skip `SURVIVORS_SKIP` decision numbers. The skipped
+    # numbers do not count towards the limit.
     if member.acceptor.config.number % SURVIVORS_SKIP < world.decisions_max and me in (world.proposers or me):
         yield from _ballot_steps(world, shell, member, scene)
 
@@ -128,7 +131,8 @@ def _proposals(
     world: World, acceptor: AcceptorState, scene: Scene, removable: Sequence[Peer]
 ) -> Iterator[tuple[str, DecisionRequest]]:
     """Yields each decision that a member may propose, together with its description for the label."""
-    # An idle decision removes no member and changes no pool, but can update electors and marks of absence.
+    # A decision that removes no member and changes no pool can still replace electors, or mark members as
+    # absent.
     is_idle = acceptor.config.number < world.idle_decisions_max or bool(acceptor.config.closed)
     is_idle = is_idle or bool(acceptor.config.absent)
     for victims in _subsets(removable, at_least=int(not is_idle)):

@@ -5,8 +5,9 @@ A global state consists of the state of each member, and the set of all messages
 are never consumed, so each one can arrive at any time, any number of times, or never, even after its sender
 has crashed.
 
-To keep states small, member states and messages are interned, and referred to by number. The steps of each
-member state are computed once and cached.
+A search visits millions of states, so they must be small. Member states and messages are therefore interned
+and referred to by number, and a set of messages is a bit mask. The same member state occurs in many global
+states, so its steps are computed once and cached.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Move(NamedTuple):
 
 
 class _Turn(NamedTuple):
-    """A step as its member sees it: the number of its next state, and a bit mask of the messages sent."""
+    """The effect of a step on one member: the number of its next state, and a mask of the messages sent."""
 
     label: str
     after: int
@@ -148,7 +149,7 @@ class Graph:
         return [self.members[number] for number in state[0]]
 
     def _scene(self, state: State) -> Scene:
-        """Returns the cluster-wide facts of a state. They are cached by bit masks with one bit per member."""
+        """Returns which members are running, admitted and known to operators in a global state."""
         running = admitted = visible = 0
         for index, number in enumerate(state[0]):
             member = self.members[number]
@@ -201,7 +202,7 @@ class Graph:
     def _turn(
         self, number: int, label: str, step: Callable[[], Step | None], *, arrival: bool = False
     ) -> _Turn:
-        """Executes a step and interns its results. A failed assertion leaves the member `broken`."""
+        """Executes a step and interns its results. A failed assertion is recorded in the member's state."""
         try:
             result = step()
         except AssertionError as error:

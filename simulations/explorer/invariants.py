@@ -1,11 +1,18 @@
 """
-The safety properties that the model checker verifies in every state.
+The safety properties that the model checker verifies in every state of a small model cluster.
 
 `Invariant` lists the properties, and `Checker` has one method for each. Such a method takes the states of all
 members, and returns a description of the violation, or an empty string if the property holds.
 
-A member's *ring* maps each address to an owner and a *token*, which is a version number. In some worlds the
-addresses stand for sticky names. `docs/design/safety.md` explains the protocol.
+The properties use these terms, which `docs/design/safety.md` explains in full:
+
+- A member's *ring* is its copy of the map from addresses to owners. Each entry has a version, the *token*.
+- A *decision* is a change that the members agree on by consensus, such as the removal of a member or the
+  change of a pool. Decisions are numbered consecutively. The *electors* are the members that vote on them.
+- If most electors are lost, an operator lists the surviving members. The survivors then skip many decision
+  numbers, so that their decisions supersede any that only the lost electors knew.
+- If `World.names` is set, each address represents a *sticky name*, which is a name that keeps its IP
+  addresses from one pod to the next. Names have owners just as addresses do.
 """
 
 from __future__ import annotations
@@ -28,32 +35,49 @@ class Invariant(Enum):
     """A property that must hold in every reachable state."""
 
     ONE_OWNER = "one owner"
-    """No two running members own the same address, apart from unused names and withheld addresses."""
+    """
+    No two running members own the same address.
+
+    An owner does not count if it cannot use the address on its own. That applies to a name that is not in
+    use, and to an address that the owner has stopped allocating because of a pending pool change.
+    """
     NOTHING_LOST = "nothing lost"
     """Once all crashed members are removed, running members own all addresses of the pool."""
     INSIDE = "inside"
-    """Addresses outside the pool are neither in use nor owned, and excluded addresses are not in use."""
+    """No address outside the pool is in use or has an owner, and no excluded address is in use."""
     ONE_TOKEN = "one token"  # noqa: S105  # not a password
     """If two rings have the same token for an address, they also have the same owner for it."""
     AGREEMENT = "agreement"
     """Members that know the same number of decisions have the same configuration."""
     LATEST = "latest"
-    """A member that is unaware of its removal knows no decision numbered as high as that removal."""
+    """
+    A removed member that returns cannot appear to have the latest configuration.
+
+    Until it learns of its removal, the number of its last decision must therefore be lower than the number of
+    the decision that removed it.
+    """
     ADMITTED = "enrolled"
-    """Every admitted member takes part in all decisions, unless an operator lists the survivors."""
+    """
+    While the running electors form a quorum, at least one of them knows each admitted member.
+
+    A removal could otherwise overlook a member that has received addresses from the removed one.
+    """
     RELEASED = "released"
     """Once a quorum has confirmed the release of a name, no later ballot lists the name as in use."""
     CALLED_GONE = "called gone"
-    """A member stops only if some member is removing it or has removed it."""
+    """A member shuts itself down only if some member is removing it or has removed it."""
 
 
 class Checker:
     """
-    Checks the states of one graph. A failed assertion in the daemon's code is always a violation.
+    Checks the invariants in the states of one graph.
 
-    If operators force the removal of running members, only `ONE_OWNER` is checked, and a removed member
-    counts only once it has learned of its removal. If both sides of a partition remove each other, only
-    `AGREEMENT` is checked.
+    A failed assertion in the daemon's code is always a violation. Which other invariants apply depends on how
+    operators behave in the model cluster:
+
+    - If they force the removal of running members, only `ONE_OWNER` is checked. A member that was removed in
+      this way is ignored until it learns of its removal.
+    - If they let the two sides of a partition remove each other, only `AGREEMENT` is checked.
     """
 
     def __init__(self, graph: Graph, invariants: Collection[Invariant] = tuple(Invariant)) -> None:
@@ -109,7 +133,7 @@ class Checker:
         return self._check_names_in_use(members) if self._graph.world.names else ""
 
     def _check_names_in_use(self, members: Sequence[Member]) -> str:
-        """Checks that no name is in use at one member while a member that knows later decisions owns it."""
+        """Checks that no member still uses a name that a later decision has given to another member."""
         for user in (member for member in members if member.is_running):
             later = (other for other in members if other.acceptor.config.number > user.acceptor.config.number)
             for other in later:
@@ -142,8 +166,9 @@ class Checker:
         for member in running:
             known = merge(known, member.ring).ring
         domain = _domain(_latest(running))
-        # A removal without the promise of a member that is marked as absent misses the addresses that this
-        # member has transferred. The next decision reclaims them, so they do not count as lost.
+        # A member that is marked as absent takes no part in a removal, so the removal misses any addresses
+        # that this member had transferred to the removed one. The next decision reclaims those addresses, so
+        # they do not count as lost.
         world = self._graph.world
         runs = (run for addresses in domain for run in known.within(addresses) if run.owner in gone)
         lost = next(
@@ -155,6 +180,7 @@ class Checker:
         return f"{unowned[0].start} is lost: it has no owner" if unowned else ""
 
     def _check_inside(self, members: Sequence[Member]) -> str:
+        """Checks that no address is in use or owned outside the pool, and that no excluded one is in use."""
         running = [member for member in members if member.is_running]
         latest = _domain(_latest(running)) if running else ()
         for member in running:
@@ -170,6 +196,7 @@ class Checker:
         return ""
 
     def _check_one_token(self, members: Sequence[Member]) -> str:
+        """Checks that all rings agree on the owner that belongs to each token of an address."""
         first_seen: dict[tuple[int, Token], Member] = {}
         for member in _in_one_history(members):
             for run in member.ring:
@@ -182,6 +209,7 @@ class Checker:
         return ""
 
     def _check_agreement(self, members: Sequence[Member]) -> str:
+        """Checks that members with the same last decision number have the same configuration."""
         members = _in_one_history(members)
         configs = {member.acceptor.config.number: member for member in members}
         for member in members:
@@ -191,7 +219,9 @@ class Checker:
         return ""
 
     def _check_latest(self, members: Sequence[Member]) -> str:
-        """Checks that the decisions of a removed daemon cannot appear to be newer if the daemon returns."""
+        """
+        Checks that a member that is unaware of its removal has a lower decision number than the removal.
+        """
         configs = {member.me: member.acceptor.config for member in members}
         for member in members:
             for number, peer in member.acceptor.config.removed:
@@ -206,7 +236,7 @@ class Checker:
         return ""
 
     def _check_admitted(self, members: Sequence[Member]) -> str:
-        """Checks that the remaining electors know all admitted members whenever they form a quorum."""
+        """Checks that each admitted member is known to a running elector, if those electors form a quorum."""
         running = [member for member in members if member.is_running]
         if not running:
             return ""
@@ -221,6 +251,7 @@ class Checker:
         return f"{overlooked.me.name} is admitted, and no elector knows it" if overlooked else ""
 
     def _check_stopped(self, members: Sequence[Member]) -> str:
+        """Checks that every member that has shut itself down is removed or being removed."""
         for member in members:
             if member.stopped and not self._is_fenced(member, members):
                 return f"{member.me.name} has stopped, and no member removes it"
@@ -236,10 +267,10 @@ class Checker:
 
 def _in_one_history(members: Sequence[Member]) -> Sequence[Member]:
     """
-    Returns the members that must agree with each other.
+    Returns the members whose rings and configurations must be consistent with each other.
 
-    Normally that is all of them. If survivors have superseded the decisions of lost electors, it is only the
-    running members.
+    Normally that is all members. Once survivors have skipped decision numbers, however, the lost electors may
+    know decisions that were superseded, so only the running members are compared.
     """
     has_skipped = any(member.acceptor.config.number > SURVIVORS_SKIP for member in members)
     return [member for member in members if member.is_running] if has_skipped else members
@@ -251,5 +282,5 @@ def _latest(members: Sequence[Member]) -> Member:
 
 
 def _domain(member: Member) -> tuple[Range, ...]:
-    """Returns the addresses of the pools that a member knows."""
+    """Returns the address ranges of the pools that a member knows."""
     return pool_index(member.acceptor.pools).whole(RING)

@@ -1,8 +1,12 @@
 """
-Models the protocol for sticky names, in worlds (model clusters) whose addresses stand for names.
+Models the protocol for sticky names in the model checker.
 
-Before a member uses a name, a quorum of the electors must store a record of it. When the name is released,
-they store an *end* (a tombstone). The electors run the daemon's real `NameStore`.
+A *sticky name* keeps its IP addresses from one pod to the next, even if the daemon that served it is lost.
+Before a member uses a name, a quorum of the electors (voting members) must therefore store a record of it.
+When the name is released, they store a *tombstone*, so that an outdated copy of the record cannot revive it.
+
+Names have owners just as addresses do, so the model represents each name as one address. The electors run the
+daemon's real `NameStore`.
 """
 
 from __future__ import annotations
@@ -21,14 +25,19 @@ from weaveipam.core.state.name_store import NameList, NameStore
 
 
 def build_requests(member: Member, address: int, action: NameAction) -> tuple[SentMessage, ...]:
-    """Returns the messages that ask every elector to store a name or its end."""
+    """Returns the messages that ask every elector to store a name's record or its tombstone."""
     config = member.acceptor.config
     request = NameRequest(config.number, (_entry(member, address, action),))
     return tuple(SentMessage(member.me, elector, request) for elector in config.electors)
 
 
 def may_use(member: Member, address: int, rules: Rules) -> bool:
-    """Returns whether a member may use a name: a quorum has stored it, and no ballot has frozen the names."""
+    """
+    Returns whether a member may start to use a name.
+
+    A quorum must have stored the name's record. In addition, the member must not have listed its names for a
+    decision that is still in progress, because that list would then be incomplete.
+    """
     request = _entry(member, address, NameAction.STORE).request
     electors = [elector for number, elector in member.stored_by if number == request]
     return not member.acceptor.freezes_names and rules.is_name_stored(member.acceptor.electors, electors)
@@ -70,10 +79,10 @@ def after_decision(member: Member) -> Member:
 
 def revived_record(owner: Member, listed: Iterable[NameRecord], number: int) -> NameRecord | None:
     """
-    Returns a record in `listed` that would revive a released name, or None if there is none.
+    Returns a proposed record that would revive a released name, or None if there is none.
 
     Args:
-        owner: The member whose releases are checked. A release counts once a quorum has confirmed its end.
+        owner: The member whose releases are checked. A release counts once a quorum has stored its tombstone.
         listed: The names that a proposal lists as in use.
         number: The number of the proposal's decision. Only releases before that decision count.
     """
@@ -90,10 +99,12 @@ def revived_record(owner: Member, listed: Iterable[NameRecord], number: int) -> 
 
 
 def _store(member: Member, rules: Rules) -> NameStore:
+    """Returns a `NameStore` with the records and tombstones that a member has as an elector."""
     return NameStore(member.names.names, rules, member.names.ended, member.names.list_number)
 
 
 def _entry(member: Member, address: int, action: NameAction) -> NameEntry:
+    """Returns the entry with which a member asks the electors to store or release one of its names."""
     run = member.ring.at(address)
     assert run is not None, "the member owns the name"
     record = NameRecord(RING, Range(address, address + 1), run.token)
@@ -101,5 +112,9 @@ def _entry(member: Member, address: int, action: NameAction) -> NameEntry:
 
 
 def _request_number(record: NameRecord, decisions: int, action: NameAction) -> int:
-    """Returns a request number whose digits encode the action, address, token and decision number."""
+    """
+    Returns a request number whose digits encode the action, address, token and decision number.
+
+    Deriving the number from the request saves a counter, which would multiply the states of the model.
+    """
     return int("".join(map(str, (action.value, record.address.start, *record.token, decisions))))

@@ -1,4 +1,10 @@
-"""Models the ballots of release 0.1.0, whose promises and votes an upgraded daemon may find on its disk."""
+"""
+Models the consensus proposals of weaveipam 0.1.0 in the model checker.
+
+In that release, every decision needed the agreement of all members. A daemon that is upgraded during a
+decision finds a promise or a vote for such a proposal on its disk, and the current protocol must handle it
+safely.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +19,15 @@ from weaveipam.core.rules import RULES, Rules
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OldProposal(UnanimousProposal):
-    """A unanimous ballot that does not enable `by_majority`, so the next decision must be unanimous too."""
+    """A proposal as release 0.1.0 made it, which does not switch the cluster to decisions by majority."""
 
     def with_command(self, rings: RingsById, rules: Rules = RULES, **known: Any) -> Proposal:
-        """Chooses the command as `Proposal` does, but omits the fields added since 0.1.0 from a new one."""
+        """
+        Returns a copy of the proposal with the command (the value to decide) that members should accept.
+
+        If the proposer must repeat a command from an earlier ballot, that command stays unchanged. A new
+        command gets none of the fields that were added after 0.1.0.
+        """
         proposal = UnanimousProposal.with_command(self, rings, rules, **known)
         if proposal.command is None or self._vote(rules) is not None:
             return proposal

@@ -1,9 +1,14 @@
 """
-Worlds (model clusters) in which members are removed without the promise of the *parked* member `p`.
+Worlds (model clusters) in which a member is removed while another member, `p`, is unreachable.
 
-A decision has marked `p` as absent, but it may still be running behind a network partition. The other members
-rule out that it has received an address by *renewing* their tokens (the version numbers of their ownership)
-once they know of the mark. See "Removals while a member is down" in `docs/design/safety.md`.
+A removal normally needs a promise from every remaining member, because any of them may have received a
+*grant* (a transfer of addresses) from the removed one. So that `p` does not block removals forever, a
+decision *marks* it as absent. It may still be running behind a network partition, and is then called
+*parked*.
+
+A member that knows of the mark grants nothing to `p`. It proves that by *renewing* its *tokens*, which are
+the version numbers of its addresses. A removal can reclaim the addresses with renewed tokens without asking
+`p`. See "Removals while a member is down" in `docs/design/safety.md`.
 """
 
 from __future__ import annotations
@@ -121,4 +126,6 @@ LATE_GRANT = replace(
         "a hears from p: 0",
     ),
 )
-"""x was removed while only p knew that x had an address. A grant of it from x to b is still in flight."""
+"""
+Member x was removed while only p knew that x had an address. Its grant of that address to b is in flight.
+"""

@@ -5,11 +5,17 @@ The rings, acceptors and proposals are the daemon's real classes. `Shell` is a t
 drives them as the daemon does, but without timers, disks or packets.
 
 Each step takes a member's state, and returns a `Step`: the next state, and the messages to send. The model
-assumes that the state reaches the disk before the messages are sent. A spontaneous step returns None if it is
-not possible.
+assumes that the state reaches the disk before the messages are sent. A spontaneous step, which is one that no
+message triggers, returns None if it is not possible.
 
-A *ring* consists of *runs*, or *statements*, each of which assigns an owner to some addresses, with a version
-called a *token*. A member that is being removed is *fenced*. `docs/design/safety.md` describes the protocol.
+`docs/design/safety.md` describes the protocol. In short:
+
+- A *ring* is a member's map of address ownership. Each of its *runs* assigns an owner to a range of
+  addresses, with a version called a *token*. A decision's runs are also called *statements*.
+- A *grant* transfers addresses to another member, and raises their token.
+- Members remove other members and change pools through Paxos *decisions*, on which the *electors* vote.
+- A member that is being removed is *fenced*, which means that the others ignore it.
+- A member *withholds* (stops allocating) the addresses that a proposal would *vacate* (remove from the pool).
 """
 
 from __future__ import annotations
@@ -66,11 +72,15 @@ class Shell:
     reachable: frozenset[Peer]
     """The peers that every member has recently heard from, and so refuses to remove without force."""
     leavers: str = ""
-    """The members that may leave. Their receivers must wait for the grant, which carries the allocation."""
+    """
+    The names of the members that may leave.
+
+    Their addresses may be in use, so a receiver must wait for the grant, which carries the allocation.
+    """
     has_names: bool = False
     """Whether the addresses stand for names, which the electors must store before they are used."""
     obeys_absences: bool = False
-    """Whether the members declare in their promises that they respect marks of absence."""
+    """Whether members promise to transfer nothing to a member that a decision has marked as absent."""
 
     # Spontaneous steps
 
@@ -115,7 +125,7 @@ class Shell:
         return (member, names.build_requests(member, address, NameAction.STORE)) if is_free else None
 
     def _may_use(self, member: Member, address: int) -> bool:
-        """Returns whether a member may use an address: it is admitted, has it, and is not withholding it."""
+        """Returns whether a member is admitted, has received an address, and is not withholding it."""
         may_own = member.is_running and member.acceptor.admitted
         return may_own and self._has_received(member, address) and not member.withholds(address)
 
@@ -145,7 +155,11 @@ class Shell:
         return self._publish(member, delta) if member.is_running and delta else None
 
     def renew(self, member: Member) -> Step | None:
-        """Renews the tokens of the member's addresses that are older than the latest mark of absence."""
+        """
+        Raises the tokens that predate the latest decision to mark a member as absent.
+
+        A raised token proves that the address was not transferred to the absent member.
+        """
         marked_at = max(member.acceptor.config.absent_since.values())
         single = (
             Range(address, address + 1) for address in member.owned() if self._has_received(member, address)
@@ -196,7 +210,7 @@ class Shell:
         return None if wider == proposal else self._continue(member, wider)
 
     def repeat_prepare(self, member: Member) -> Step | None:
-        """Repeats the `Prepare` of a blocked ballot, because the addresses may no longer be in use."""
+        """Asks the members again to promise, if the proposal is waiting for addresses to be released."""
         proposal = member.proposal
         if not member.is_running or proposal is None or not proposal.is_promised(self.rules):
             return None
@@ -303,7 +317,7 @@ class Shell:
         )
 
     def _build_promise(self, member: Member, prepare: Prepare) -> Promise:
-        """Returns a member's promise, which lists the vacated addresses that it uses or owns."""
+        """Returns a member's promise, with the addresses that it uses or owns among those to be vacated."""
         vacated = {
             address
             for span in prepare.vacates
@@ -330,7 +344,7 @@ class Shell:
         return (message,)
 
     def _receive_declined(self, member: Member, content: Declined) -> Step:
-        """Widens the removal in progress if an acceptor has already fenced more members than it covers."""
+        """Handles a rejected ballot. If the acceptor has fenced further members, they are removed as well."""
         proposal = member.proposal
         known = proposal is not None and (proposal.number, proposal.ballot) == (
             content.number,
@@ -350,7 +364,12 @@ class Shell:
         return member, (*messages, SentMessage(member.me, sender, Accepted(content.number, content.ballot)))
 
     def _learn_number(self, member: Member, sender: Peer, decided: Decided) -> Step:
-        """Handles the news of a decision: applies it, requests the configuration, or updates the sender."""
+        """
+        Handles the announcement that the decision with some number has been made.
+
+        The member applies the decision if it has accepted the winning proposal. Otherwise, whichever of the
+        two members knows fewer decisions gets the configuration from the other.
+        """
         acceptor, number = member.acceptor, decided.number
         if number < acceptor.config.number:
             return member, (SentMessage(member.me, sender, ConfigShare(acceptor.config)),)
@@ -361,7 +380,7 @@ class Shell:
         return member, ()
 
     def _learn_config(self, member: Member, config: ClusterConfig) -> Step:
-        """Catches up with a newer configuration, or treats it as a removal if the member cannot catch up."""
+        """Adopts a newer cluster configuration. A member that cannot adopt it considers itself removed."""
         if member.me in config.former_peers:
             return self._notify(member, (member.me,)), ()
         if member.acceptor.has_accepted(config.number, config, self.rules):
@@ -398,7 +417,7 @@ class Shell:
         return replace(member, admitted_by=voters)
 
     def _notify(self, member: Member, closed: Collection[Peer]) -> Member:
-        """Applies a notice that the members in `closed` are removed, which may stop this member."""
+        """Tells a member which members are removed. If it is one of them, it may have to stop."""
         return replace(
             member,
             is_notified=member.me in closed or member.is_notified,
@@ -422,7 +441,7 @@ class Shell:
         """
         Advances a proposal as far as the replies so far allow.
 
-        If `is_patient` is true, the proposer waits for the promises of all members, even if a quorum would
+        If `wait_for_all` is true, the proposer waits for the promises of all members, even if a quorum would
         suffice.
         """
         if proposal.number != member.acceptor.config.number + 1 or proposal.is_overtaken(member.acceptor):
@@ -458,6 +477,9 @@ class Shell:
     # Decisions
 
     def _apply_accepted(self, member: Member, request: Accept) -> Step:
+        """
+        Updates a member that has just accepted a proposal, which must not take effect until it is decided.
+        """
         member = names.after_accept(member, request, self.rules)
         takes_effect = self.rules.takes_effect(complete=False)
         return self._install(member, request.command.statements if takes_effect else ())

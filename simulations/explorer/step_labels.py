@@ -1,8 +1,11 @@
 """
 Formats the human-readable labels of the model checker's steps.
 
-Counterexamples are printed as lists of labels. Worlds also use label prefixes to script their first steps, so
-a change of wording here can break `World.beginning`.
+A counterexample is printed as a list of labels, such as "b hears from a: decision 2 is made". Each protocol
+message is rendered as a short sentence that its sender might say.
+
+The model clusters in `catalog` script their first steps with prefixes of these labels, so a change of wording
+here can break `World.script`.
 """
 
 from __future__ import annotations
@@ -55,7 +58,7 @@ def format_pools(definitions: Iterable[Pool]) -> str:
 
 def format_runs(runs: Iterable[Run]) -> str:
     """
-    Formats runs with their owners, tokens and authors.
+    Formats entries of the ownership map, each with its addresses, owner, token (version) and author.
 
     >>> from ring.ring import Token
     >>> format_runs([Run(0, 2, Token(1, 3), Peer("a", 1), Peer("b", 1))])
@@ -143,6 +146,7 @@ def _ballot(ballot: Ballot) -> str:
 
 
 def _command(command: Command) -> str:
+    """Formats the value of a proposal: the members that it removes, the new owners, and any other changes."""
     taken = "; ".join(format_runs(statement.runs) for statement in command.statements) or "all owners stay"
     changed = f", {format_pools(command.put)}" if command.put or command.drop else ""
     closed = f", closing {format_names(command.closes)}" if command.closes else ""

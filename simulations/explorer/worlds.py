@@ -4,6 +4,9 @@ Defines `World`, the description of a small cluster for the model checker to exp
 A world specifies the members, the initial owner of each address, and limits on the events that can happen,
 which keep the state space small. Each member has a one-letter name, so a string such as "abx" is a list of
 members. Addresses are integers from 0. `catalog` contains the actual worlds.
+
+Members transfer addresses to each other with *grants*. They remove members and change the pool through
+*decisions*, each of which is one instance of Paxos. The *electors* are the members that vote on decisions.
 """
 
 from __future__ import annotations
@@ -31,9 +34,7 @@ class OperatorClaim(Enum):
     FORCED = "forced"
     """Operators may force the removal of any member."""
     APART = "apart"
-    """
-    Operators may remove any member, and it is unreachable, so both sides of a partition remove each other.
-    """
+    """Operators may remove any unreachable member, so the two sides of a partition may remove each other."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,12 +48,15 @@ class World:
     owners: str
     """The initial owner of each address. For example, "bx" assigns address 0 to b and address 1 to x."""
     claim: OperatorClaim = OperatorClaim.TRUE
+    """Which members the operators may declare to be gone."""
     crashes_max: int = 2
+    """The maximum number of members that crash."""
     grants_max: int = 2
-    """The maximum epoch of an address. Each transfer raises the epoch, so this limits the transfers."""
+    """The maximum number of times that one address is transferred, which its token counts as its epoch."""
     rounds_max: int = 2
     """The maximum number of ballot rounds for one decision."""
     decisions_max: int = 2
+    """The number of decisions after which members stop proposing."""
     coalesces: bool = False
     """Whether members may merge adjacent ranges that they own."""
     restarts: bool = False
@@ -74,19 +78,27 @@ class World:
     leavers: str = ""
     """The members that may transfer addresses that are in use, as a leaving daemon does."""
     retiring: str = ""
-    """The electors whose hosts are about to be shut down, so that decisions choose fewer electors."""
+    """
+    The electors whose hosts are about to be shut down, so that decisions should not keep them as electors.
+    """
     prepares_max: int = 1
-    """How often a proposer may send `Prepare` in one ballot, which it repeats while addresses are in use."""
+    """How often a proposer may send `Prepare` in one ballot. It repeats that while addresses are in use."""
     names: bool = False
-    """Whether the addresses stand for names, which the electors must store before they are used."""
+    """Whether each address represents a sticky name, which the electors must store before it is used."""
     by_majority: bool = False
     """Whether a quorum of the electors decides from the start. Otherwise all members must agree."""
     marked: str = ""
-    """The members that decisions may mark as absent. If empty, members know no marks, as in release 0.3.0."""
+    """
+    The members that decisions may mark as absent. If empty, that feature is disabled, as in release 0.3.0.
+    """
     unanimous: tuple[type[Proposal], ...] = (OldProposal,)
     """The kinds of ballot that proposers may start while decisions must be unanimous."""
     beginning: tuple[str, ...] = ()
-    """The scripted steps before the search, each as a prefix of its label. `SETTLE` delivers all messages."""
+    """
+    The steps that are executed before the search starts.
+
+    Each entry is a prefix of a step's label, or `SETTLE` to deliver all messages.
+    """
 
     @property
     def peers(self) -> tuple[Peer, ...]:

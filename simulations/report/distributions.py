@@ -26,7 +26,9 @@ SHORTEST_S = 0.001
 NAMED_COLUMNS_MAX = 16
 """The most machines for which the columns are labelled with names."""
 _FACTORS = ((2, (1, 2, 5)), (4, (1, 3)))
-"""The tick positions within each decade, as pairs of the most decades on the axis and the factors to use."""
+"""
+The multiples of a power of ten that get a tick, each for an axis of at most the given number of decades.
+"""
 GAP = 3
 """The padding on each side of a column, in plot units."""
 

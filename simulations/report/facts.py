@@ -1,8 +1,8 @@
 """
 Renders the textual parts of a run's report: verdict, key figures, violations, faults and rare states.
 
-A *rare state* is a notable code path whose occurrences the simulator counts, to show what a run has
-exercised.
+A *rare state* is an unusual situation, such as a crash during a disk commit, whose occurrences the simulator
+counts to show what a run has exercised. The simulator calls them landmarks.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """
-Draws the events of individual machines as icons in their timeline lanes, and lists all events in a table.
+Draws the events of individual machines as icons on the timeline, and lists all events in a table.
 
-A `Mark` is an event that the run recorded. The CSS classes and SVG IDs of the icons are called `sign`.
+A `Mark` is an event that the run recorded, such as a crash. The timeline has one row, or *lane*, per machine.
+Its width is divided into narrow *slots*, and events of the same kind in one lane and slot share an icon, so
+that icons do not pile up. In the page's CSS and SVG, the icons have the class `sign`.
 """
 
 from __future__ import annotations

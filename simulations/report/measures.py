@@ -45,8 +45,11 @@ SMALL_POINTS_MAX = 120
 SMALL_MACHINES_MAX = 60
 """The most machines that get a chart each. Above that, one chart shows the minimum, median and maximum."""
 HEIGHT_PX = 110
+"""The height in pixels of a regular chart."""
 LOW_PX = 64
+"""The height in pixels of the charts of ring divergence and ring size."""
 SMALL_PX = 40
+"""The height in pixels of the small chart of one machine."""
 HALF_PX_MIN = 24
 """The minimum height in pixels of the part of the response chart that shows rejections, if there are any."""
 

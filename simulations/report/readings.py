@@ -1,4 +1,10 @@
-"""Derives time series from the samples of a run, and collects them as JSON for the report's tooltips."""
+"""
+Derives time series from the samples of a run, and collects them as JSON for the report's tooltips.
+
+A `Sample` is the state of the cluster at one moment. The charts need series with one value per sample, such
+as a rate or the median over all machines. The same series are embedded in the page, so that its script can
+show the values under the mouse pointer.
+"""
 
 from __future__ import annotations
 
@@ -49,8 +55,9 @@ class Readings:
     """
     The tooltip data of one run.
 
-    `clocks` maps a name to a list of sample times. `plots` maps each chart's name to its series, and to the
-    name of the clock that they use.
+    Several charts share the same sample times, so each list of times, called a *clock*, is stored only once.
+    `clocks` has these lists by name. `plots` maps each chart's name to its series and to the name of their
+    clock.
     """
 
     clocks: dict[str, list[float]] = field(default_factory=dict)

@@ -1,14 +1,23 @@
 """
 Simulation scenarios, one per module. For example, `split_two.py` is the scenario `split-two`.
 
-A scenario defines `NODES`, `MINUTES` and `play(stage)`, which controls the cluster through the interface
-`simulations.simulator.stage.Stage`. The `list` command shows the first line of the scenario's docstring.
+A scenario is a script that puts a cluster through one situation, such as a network partition. Its function
+`play(stage)` controls the cluster through the interface `simulations.simulator.stage.Stage`, and asserts what
+must hold with `stage.claim`. The invariant checkers in `simulations.checkers` watch every scenario as well.
+When `play` returns, all faults are repaired, and the daemons must converge without having leaked an address.
 
-These optional constants describe the initial cluster: `POOL`, `PRESET`, `PROBE_INTERVAL_S` (for simulated
-daemons), `RELEASE`, `KEYRING`, `CONSENSUS`, `FORMED`, `CLOCKS_SET`, `PER_NODE` and `BLOCK_SIZE` (pool
-settings), and `SUBNET_LENGTH` (the prefix length of the subnet that each daemon's clients request). A
-scenario with `RECORDS` uses `SimulatedStage.records`, and so runs in virtual time only. If a scenario cannot
-run yet, `UNTIL` describes the feature that it needs.
+The `list` command shows the first line of a scenario's docstring. Constants describe its initial cluster:
+
+- `NODES` and `MINUTES` are required. They are the defaults for `--nodes` and `--minutes`.
+- `POOL`, `PER_NODE` and `BLOCK_SIZE` are the range and the settings of the pool.
+- `SUBNET_LENGTH` makes the clients on each node request addresses from their own subnet of that length.
+- `PRESET` and `PROBE_INTERVAL_S` set the timing of simulated daemons.
+- `RELEASE` and `KEYRING` are the version of weaveipam and the encryption keys with which the daemons start.
+- `CONSENSUS = True` forms the cluster by consensus instead of from seeds.
+- `FORMED = False` starts `play` before the cluster has formed.
+- `CLOCKS_SET = True` gives all hosts the correct time. Otherwise their wall clocks differ by up to a day.
+- `RECORDS = True` declares that `play` uses `SimulatedStage.records`, and so runs in virtual time only.
+- `UNTIL` describes a missing feature, if the scenario cannot run yet.
 """
 
 from __future__ import annotations

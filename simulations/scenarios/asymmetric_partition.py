@@ -1,11 +1,19 @@
-"""A one-way partition drops packets between two halves, first in one direction and then in the other."""
+"""
+A one-way partition drops packets between two halves, first in one direction and then in the other.
+
+In each phase, one half still receives the packets of the other half, but its own packets are lost. The two
+halves therefore disagree about which members are alive. Despite that, no address may be allocated twice, and
+the daemons must converge once the network has healed.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,10 @@
-"""All hosts boot while the network is still down, so each daemon allocates from its own addresses."""
+"""
+All hosts boot while the network is still down, so each daemon allocates from its own addresses.
+
+This is what happens after a power failure if the servers come back before the switches. Each daemon must
+allocate from the addresses that its disk records as its own, although it cannot reach any other daemon. Once
+the network is up, the daemons must converge.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +12,11 @@ from simulations.simulator.expected_addresses import minimum_share
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/22"
+"""The address range of the pool."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,9 @@
-"""One daemon repeatedly crashes before it is ready, while its clients send requests."""
+"""
+One daemon repeatedly crashes before it is ready, while its clients send requests.
+
+Each crash can interrupt a request or a transfer of addresses. No allocation that a client has received may be
+lost, and the daemon must allocate again once the crashes stop.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +11,15 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 CRASHES = 10
+"""The number of times that the daemon is killed."""
 
 
 def play(stage: Stage) -> None:
-    """Kills and restarts one daemon for 60% of the run, and then checks that it serves."""
+    """Kills and restarts one daemon for 60% of the run, and then checks that it allocates."""
     victim = stage.names[0]
     turn_s = stage.seconds * 6 / 10 / CRASHES
     stage.load(adds_per_s=2.0, hold_s=5.0)

@@ -1,11 +1,18 @@
-"""The nodes together allocate every address in the pool, and any further request is rejected."""
+"""
+The nodes together allocate every address in the pool, and any further request is rejected.
+
+Clients request exactly as many addresses as the pool has. All these requests must succeed, however the free
+addresses are distributed among the daemons. After that, every daemon must reject a further request.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 7
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

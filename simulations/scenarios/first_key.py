@@ -1,4 +1,9 @@
-"""An unencrypted cluster enables encryption under load, without rejecting any packet."""
+"""
+An unencrypted cluster enables encryption under load, without rejecting any packet.
+
+Encryption is enabled in three steps, so that any two daemons can read each other's packets at all times. No
+daemon may reject a packet as undecryptable, and all daemons must allocate at the end.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +12,13 @@ from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, Stage
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.5
+"""The default duration of the scenario."""
 FIRST = Key(b"the first key...")
+"""The cluster's first encryption key."""
 KEYRING = UNSEALED
+"""The keys with which the daemons start. There are none, so the daemons send plaintext."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,9 @@
-"""Daemons that know only the cluster size form one cluster, despite partitions, crashes and power loss."""
+"""
+Daemons that know only the cluster size form one cluster, despite partitions, crashes and power loss.
+
+The daemons have no list of seeds, so they must agree by consensus on who forms the cluster. However often
+that agreement is interrupted, exactly one cluster must result, and all daemons must allocate in the end.
+"""
 
 from __future__ import annotations
 
@@ -6,15 +11,20 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 CONSENSUS = True
+"""The daemons start with the setting `consensus=N` instead of a list of seeds."""
 FORMED = False
+"""`play` starts immediately, before the cluster has formed."""
 CRASHES = 40
+"""The total number of crashes, which are spread over the daemons."""
 
 
 def play(stage: Stage) -> None:
     """
-    Disrupts the formation of the cluster, and checks that all daemons serve in the end.
+    Disrupts the formation of the cluster in three phases.
 
     The daemons start in two partitioned halves. They then crash in turn on slow and lossy links, and finally
     all lose power.

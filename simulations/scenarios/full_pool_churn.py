@@ -1,13 +1,23 @@
-"""The pool is nearly full, so almost every request needs a transfer from another daemon."""
+"""
+The pool is nearly full, so almost every request needs a transfer from another daemon.
+
+Clients come and go until they demand more addresses than the pool has, so the few free addresses keep moving
+between daemons. None may be lost on the way: after all clients have left, the whole pool must be available
+again.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/26"
+"""The address range of the pool."""
 HOLD_S = 6.0
+"""The mean time for which a client holds its address, in seconds."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,9 @@
-"""Daemons leave the cluster permanently, and transfer all their addresses before they exit."""
+"""
+Daemons leave the cluster permanently, and transfer all their addresses before they exit.
+
+Each host is drained, and its daemon is then told to leave. No address may be lost with a daemon that leaves,
+so the two remaining daemons must be able to allocate the whole pool.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +11,9 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

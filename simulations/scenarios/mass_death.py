@@ -1,4 +1,10 @@
-"""Two thirds of the daemons fail simultaneously. The survivors continue, and reclaim their addresses."""
+"""
+Two thirds of the daemons fail simultaneously. The survivors continue, and reclaim their addresses.
+
+The survivors must keep allocating from their own addresses, both before and after they detect the failures.
+An operator then removes all dead daemons with one command, after which the survivors must be able to allocate
+the whole pool.
+"""
 
 from __future__ import annotations
 
@@ -6,16 +12,15 @@ from simulations.simulator.expected_addresses import minimum_share
 from simulations.simulator.stage import Stage
 
 NODES = 9
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/22"
+"""The address range of the pool."""
 
 
 def play(stage: Stage) -> None:
-    """
-    Removes all lost daemons with one command, and checks that the survivors get the whole pool.
-
-    The survivors must also serve before the removal, both before and after they detect the failures.
-    """
+    """Powers off six of every nine hosts, removes their daemons, and then allocates the whole pool."""
     survivors = stage.names[::3]
     dead = [name for name in stage.names if name not in survivors]
     size, count = stage.pool_size, minimum_share(stage) * len(survivors)

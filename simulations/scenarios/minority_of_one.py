@@ -1,4 +1,9 @@
-"""One daemon is isolated from all others, and continues to allocate its own free addresses."""
+"""
+One daemon is isolated from all others, and continues to allocate its own free addresses.
+
+Allocation needs no quorum. The isolated daemon must therefore serve its clients right after the partition
+starts, and also after it has declared all other daemons dead. The other daemons must keep allocating too.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +11,15 @@ from simulations.simulator.expected_addresses import minimum_share
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/22"
+"""The address range of the pool."""
 
 
 def play(stage: Stage) -> None:
-    """Checks that both sides serve right after the partition, and that the isolated daemon keeps serving."""
+    """Isolates one daemon for 40% of the run, and sends bursts of requests to both sides."""
     lone, *others = stage.names
     count = minimum_share(stage)
     stage.load(adds_per_s=1.0, hold_s=5.0)

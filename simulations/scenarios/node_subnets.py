@@ -1,13 +1,23 @@
-"""Each daemon's clients request their own subnet, and the daemon can allocate all of it on its own."""
+"""
+Each daemon's clients request their own subnet, and the daemon can allocate all of it on its own.
+
+The pool has no `per_node` setting here. Instead, the clients on each node request addresses from one
+particular subnet. After its first allocation, a daemon must be able to serve the rest of its subnet without
+reaching any other daemon.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.244.0.0/16"
+"""The address range of the pool."""
 SUBNET_LENGTH = 26
+"""The prefix length of the subnet from which the clients on each node request addresses."""
 USED = 60
 """The number of addresses that clients request from each subnet, which is four fewer than its size."""
 

@@ -1,4 +1,11 @@
-"""Some nodes stay down without being removed, while the others are replaced, pools grow and names move."""
+"""
+Some nodes stay down without being removed, while the others are replaced, pools grow and names move.
+
+A few nodes, including electors (voting members), fail early and are not removed until the end. They must not
+block the rest of the cluster. While the other nodes are replaced one by one, every pool change and every
+request must succeed promptly. That includes requests for *sticky names*, which keep their addresses when a
+pod moves to another node. At the end, the failed nodes must be removable.
+"""
 
 from __future__ import annotations
 
@@ -6,21 +13,27 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 100
+"""The default number of daemons at the start."""
 MINUTES = 10.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/16"
+"""The address range of the pool."""
 PRESET = "lan"
+"""The preset for the daemons' timeouts and intervals."""
 CLOCKS_SET = True
-"""
-The wall clocks must be right, because the newest daemons are recognized by the time in their identities.
-"""
+"""The hosts' wall clocks are correct, because the newest daemons are recognized by their creation times."""
 DOWN_MAX = 5
 """The maximum number of nodes that stay down."""
 SEEDS = 3
-"""The number of daemons that bootstrap the cluster, and so are electors."""
+"""The number of daemons that form the cluster, and so are its first electors."""
 NAMES = 10
-"""The number of sticky names that move between daemons. Each step also creates a new name."""
+"""The number of sticky names that move between daemons. Each replacement also creates a new name."""
 STEPS_PER_POOL = 10
+"""
+The number of node replacements after which a new pool is created. Each other one widens the latest pool.
+"""
 REMOVAL_S = 60.0
+"""Seconds within which the removal of the failed nodes must complete."""
 
 
 def play(stage: Stage) -> None:

@@ -1,16 +1,27 @@
-"""Daemons with 2% of a CPU core each are overloaded by new pools and a burst of pods, and must recover."""
+"""
+Daemons with 2% of a CPU core each are overloaded by new pools and a burst of pods, and must recover.
+
+A slow daemon responds late, so its peers may retransmit, which slows it down further. The cluster must not
+get stuck in such a feedback loop. After each load spike, its CPU usage must return to normal. Every pod must
+get an address, and no daemon may be declared dead.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 100
+"""The default number of daemons at the start."""
 MINUTES = 3.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/20"
+"""The address range of the pool."""
 PRESET = "lan"
+"""The preset for the daemons' timeouts and intervals."""
 SLOWNESS = 50.0
-"""How many times longer each daemon takes for its work than on an idle core."""
+"""The factor by which each daemon is slower than on an idle CPU core."""
 POOLS = 3
+"""The number of pools that are created during the first load spike."""
 PODS_PER_NODE = 30
 """
 The average number of pods per node, which fills three quarters of the pool.

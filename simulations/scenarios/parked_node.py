@@ -1,4 +1,11 @@
-"""One node is isolated throughout, while spot nodes join, run a pod with a sticky name, and disappear."""
+"""
+One node is isolated throughout, while spot nodes join, run a pod with a sticky name, and disappear.
+
+The isolated node is called *parked*. It keeps serving its own clients, but takes no part in the cluster's
+decisions. It must not block the removal of the spot nodes: the pod of each lost spot node must restart
+elsewhere under its *sticky name*, which keeps the pod's address. At most a tenth of the pool may become
+unreachable meanwhile, and there must be no duplicate IPs once the parked node reconnects.
+"""
 
 from __future__ import annotations
 
@@ -6,25 +13,25 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
+"""The default number of daemons at the start."""
 MINUTES = 101.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/16"
+"""The address range of the pool."""
 PRESET = "lan"
+"""The preset for the daemons' timeouts and intervals."""
 CLOCKS_SET = True
-"""The wall clocks must be right, because the controller compares the times in identities and Node objects."""
+"""The hosts' wall clocks are correct, because the controller compares the ages of daemons and Nodes."""
 SPOT_S = 30.0
 """Seconds from the start of a spot node to its removal. A run of the default length has 200 spot nodes."""
 MARKED_S = 60.0
-"""Seconds that suffice for the members to mark the parked node as absent."""
+"""Seconds to wait before the first spot node, so that the members can mark the parked node as absent."""
 NAMES = 10
 """The number of sticky names, which the pods reuse in turn."""
 
 
 def play(stage: Stage) -> None:
-    """
-    Cycles through spot nodes while one *parked* node is isolated, and reconnects that node at the end.
-
-    The parked node keeps serving its own clients. It must not block the removal of the spot nodes.
-    """
+    """Isolates one node, adds and deletes one spot node after another, and reconnects the node at the end."""
     first, parked, *others = stage.names  # the controller runs on the last node
     staying = [first, *others]
     stage.load(adds_per_s=0.2, hold_s=20.0)

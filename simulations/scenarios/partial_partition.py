@@ -1,11 +1,19 @@
-"""Groups A and C cannot reach each other, but both reach group B, which must not be confused by that."""
+"""
+Groups A and C cannot reach each other, but both reach group B, which must not be confused by that.
+
+Groups A and C suspect each other of having failed, while group B sees that all members are alive. These
+contradictory reports must not cause an address to be lost or allocated twice, and the daemons must converge
+once the network has healed.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

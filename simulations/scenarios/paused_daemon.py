@@ -1,4 +1,10 @@
-"""Daemons are paused one after another, as on an overloaded hypervisor."""
+"""
+Daemons are paused one after another, as on an overloaded hypervisor.
+
+A paused daemon keeps its connections open but responds to nothing, and later continues with an outdated view
+of the cluster. The other daemons must keep allocating during each pause, and all daemons must allocate at the
+end.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +12,15 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.5
+"""The default duration of the scenario."""
 PAUSES = 3
+"""The number of daemons that are paused."""
 
 
 def play(stage: Stage) -> None:
-    """Pauses three daemons in turn, each for longer than the last, and checks that the others serve."""
+    """Pauses some daemons in turn, each for longer than the last, and sends requests to the others."""
     names = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)

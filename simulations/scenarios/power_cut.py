@@ -1,4 +1,10 @@
-"""All hosts lose power, and with it all data that is not on stable storage, and then boot again."""
+"""
+All hosts lose power, and with it all data that is not on stable storage, and then boot again.
+
+The pods die with their hosts, so their allocations may be lost. Transfers of addresses between daemons must
+survive, however, because an address would otherwise have two owners or none. All daemons must allocate again
+after the second boot.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +12,9 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,13 @@
-"""A removed node returns with its disk, and its clients request and release their durable keys."""
+"""
+A removed node returns with its disk, and its clients request and release their durable keys.
+
+When a node is removed, another member inherits its durable keys. The node then returns with its own copies of
+those keys, so two daemons have a record of each. A repeated request must get the original addresses, and a
+key that is released there must not survive at either daemon.
+
+This scenario tests *durable records*: keys and sticky names whose addresses must survive the loss of any one
+disk. The `records` checker verifies every response, and checks all records again at the end.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +17,19 @@ if TYPE_CHECKING:
     from simulations.simulator.simulated_stage import SimulatedStage
 
 NODES = 3
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The nominal duration. The actual one depends only on the steps in `play`."""
 POOL = "10.32.0.0/26"
+"""The address range of the pool."""
 PRESET = "lan"
+"""The preset for the daemons' timeouts and intervals."""
 RECORDS = True
+"""Declares that `play` uses `stage.records`, which is available only in virtual time."""
 
 
 def play(stage: SimulatedStage) -> None:
-    """Sends requests to the returned node for keys that another member has inherited."""
+    """Removes a host and boots it again with its old disk, then releases one key and repeats the others."""
     records, host = stage.records, stage.names[-1]
     stage.fault_state.wait_for_members()
     records.allocate("repeated", "ordinary", host)

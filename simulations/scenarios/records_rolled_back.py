@@ -1,4 +1,13 @@
-"""A host is restored from a snapshot with keys that were released since, and is not marked as restored."""
+"""
+A host is restored from a snapshot with keys that were released since, and is not marked as restored.
+
+The host's snapshot contains three records that are released afterwards. The operator restores the snapshot,
+but does not run `weaveipam restored`. Nothing else has changed since the snapshot, so the daemon has little
+evidence that its disk is outdated. All three records must nevertheless stay released.
+
+This scenario tests *durable records*: keys and sticky names whose addresses must survive the loss of any one
+disk. The `records` checker verifies every response, and checks all records again at the end.
+"""
 
 from __future__ import annotations
 
@@ -8,14 +17,19 @@ if TYPE_CHECKING:
     from simulations.simulator.simulated_stage import SimulatedStage
 
 NODES = 3
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The nominal duration. The actual one depends only on the steps in `play`."""
 POOL = "10.32.0.0/26"
+"""The address range of the pool."""
 PRESET = "lan"
+"""The preset for the daemons' timeouts and intervals."""
 RECORDS = True
+"""Declares that `play` uses `stage.records`, which is available only in virtual time."""
 
 
 def play(stage: SimulatedStage) -> None:
-    """Restores the snapshot when the releases are the only changes that it lacks."""
+    """Takes a snapshot, releases its records, waits until that is replicated, and restores the snapshot."""
     records, host = stage.records, stage.names[-1]
     stage.fault_state.wait_for_members()
     records.allocate("old-vm", "cluster", host)

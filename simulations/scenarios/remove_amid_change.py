@@ -1,4 +1,10 @@
-"""A removal waits for an isolated daemon, while new daemons join and another one restarts."""
+"""
+A removal waits for an isolated daemon, while new daemons join and another one restarts.
+
+A dead daemon may have transferred addresses to any other member, so its removal cannot complete while a
+member is isolated. The removal must wait, must survive the membership changes that happen meanwhile, and must
+complete once the partition has healed. The new daemons must then allocate.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +12,9 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

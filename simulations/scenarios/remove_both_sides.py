@@ -1,11 +1,19 @@
-"""Both sides of a partition try to remove the same dead daemon, and succeed once the partition heals."""
+"""
+Both sides of a partition try to remove the same dead daemon, and succeed once the partition heals.
+
+If both sides completed the removal on their own, each would take over the dead daemon's addresses. Neither
+removal may therefore complete during the partition, and both must complete afterwards. Finally, the removed
+daemon starts again with its old disk, which must not cause duplicate IPs.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

@@ -1,12 +1,21 @@
-"""Packets from a daemon arrive long after its forced removal, and must have no effect."""
+"""
+Packets from a daemon arrive long after its forced removal, and must have no effect.
+
+The daemon's link is so slow that its last packets are still in flight when its addresses are reclaimed. The
+forced removal must complete without waiting for them. When they arrive, they must not give any address a
+second owner, and neither may the daemon's restart at the end.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/26"
+"""The address range of the pool."""
 
 
 def play(stage: Stage) -> None:

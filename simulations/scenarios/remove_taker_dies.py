@@ -1,11 +1,19 @@
-"""The daemon that is removing a dead member crashes midway, and a third daemon completes the removal."""
+"""
+The daemon that is removing a dead member crashes midway, and a third daemon completes the removal.
+
+The daemon that proposes the removal is lost before all members have replied, so the decision is left half
+finished. Another daemon must be able to remove both lost daemons. The proposer finally starts again with its
+old disk, which must not cause duplicate IPs.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

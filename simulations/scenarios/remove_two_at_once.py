@@ -1,11 +1,19 @@
-"""Two operators simultaneously remove two dead daemons, through different members."""
+"""
+Two operators simultaneously remove two dead daemons, through different members.
+
+One operator removes both daemons, and the other operator removes only one of them, so the two proposals
+compete. Both commands must complete, and each address of the dead daemons must get exactly one new owner,
+even after those daemons start again.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,10 @@
-"""A paused daemon is removed, and resumes after the others have allocated its addresses."""
+"""
+A paused daemon is removed, and resumes after the others have allocated its addresses.
+
+When the daemon resumes, it still believes that it owns its old addresses. It must learn of its removal, and
+must allocate none of them. It must then rejoin the cluster under a new identity, and allocate again once
+addresses are free.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +12,13 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:
-    """Checks that the resumed daemon allocates none of its old addresses, and serves under a new identity."""
+    """Removes a paused daemon, exhausts the pool, and then resumes the daemon and sends it requests."""
     zombie, *others = stage.names
     size = stage.pool_size
     stage.run(stage.seconds / 5)

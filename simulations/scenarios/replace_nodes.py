@@ -1,4 +1,10 @@
-"""All nodes are replaced, first in batches and then simultaneously, without operator intervention."""
+"""
+All nodes are replaced, first in batches and then simultaneously, without operator intervention.
+
+The old nodes are drained and their Node objects are deleted, as in an upgrade of a managed Kubernetes
+cluster. No operator runs a weaveipam command, so the controller must hand the votes over to new nodes and
+remove the old daemons. The new nodes must allocate after every replacement.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +14,13 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 4.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/22"
+"""The address range of the pool."""
 CLOCKS_SET = True
-"""
-The wall clocks must be right, because the newest daemons are recognized by the time in their identities.
-"""
+"""The hosts' wall clocks are correct, because the newest daemons are recognized by their creation times."""
 BATCHES = 8
 """The approximate number of batches for a large cluster. A small cluster is replaced node by node."""
 

@@ -1,4 +1,13 @@
-"""A restored host transfers addresses twice, because no daemon that it can reach knows of the first time."""
+"""
+A restored host transfers addresses twice, because no daemon that it can reach knows of the first time.
+
+One daemon is down while the others take over addresses from a host. That host is then restored from an older
+snapshot, and can reach only the daemon that missed those transfers. It gives the same addresses to that
+daemon, so they have two owners when the network heals.
+
+The conflict itself cannot be prevented. All daemons must keep allocating despite it, and no duplicate IP may
+remain once the clients have released their addresses.
+"""
 
 from __future__ import annotations
 
@@ -6,16 +15,13 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:
-    """
-    Gives the same addresses two owners, and checks that the cluster recovers.
-
-    One daemon is down while the others take over addresses from a host. That host is then restored from an
-    older snapshot, and can reach only the daemon that missed the transfers.
-    """
+    """Gives the same addresses two owners, heals the network, and then releases all addresses."""
     restored, *others, outdated = stage.names
     stage.run(stage.seconds / 10)
     stage.kill(outdated)

@@ -1,4 +1,9 @@
-"""Daemons restart on both sides of a partition, with only their disks and their own side to rely on."""
+"""
+Daemons restart on both sides of a partition, with only their disks and their own side to rely on.
+
+One daemon crashes and another is stopped gracefully. When they start again, each can reach only half of the
+cluster. Both must allocate without waiting for the partition to heal.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +11,13 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:
-    """Kills a daemon on one side and stops one on the other, and checks that both serve after a restart."""
+    """Splits the cluster, restarts one daemon on each side, and sends requests to both."""
     names = stage.names
     left, right = names[: len(names) // 2], names[len(names) // 2 :]
     both = [left[0], right[0]]

@@ -1,4 +1,10 @@
-"""A virtual machine is restored from a snapshot after its daemon has transferred addresses."""
+"""
+A virtual machine is restored from a snapshot after its daemon has transferred addresses.
+
+According to its restored disk, the daemon still owns addresses that it has since given to other daemons. It
+must learn that from its peers before it allocates, so that no address is allocated twice. Once addresses are
+free, it must allocate again.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +12,9 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

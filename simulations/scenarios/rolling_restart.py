@@ -1,4 +1,9 @@
-"""The daemons are restarted one at a time under load."""
+"""
+The daemons are restarted one at a time under load.
+
+This is what a rolling update of the DaemonSet does. No allocation may be lost in a restart. While one daemon
+is down, the next one in line must keep allocating, and all daemons must allocate at the end.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +11,15 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.5
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:
-    """Stops each daemon for a third of its turn, and checks that the next daemon serves meanwhile."""
+    """
+    Stops each daemon for a third of its share of the run, and meanwhile sends the next daemon a request.
+    """
     names = stage.names
     turn_s = stage.seconds * 8 / 10 / len(names)
     stage.load(adds_per_s=2.0, hold_s=10.0)

@@ -1,8 +1,9 @@
 """
 The cluster is upgraded under load, first a canary and then two batches, and is then downgraded again.
 
-The two releases have different wire versions (see `simulations.simulator.releases`), so the scenario checks
-that a cluster with mixed versions keeps allocating addresses.
+The two releases have different wire versions (see `simulations.simulator.releases`). While a batch is down,
+the other nodes must keep allocating. Each batch must allocate again after its restart, and the daemons must
+converge even while their versions are mixed.
 """
 
 from __future__ import annotations
@@ -14,7 +15,9 @@ from simulations.simulator.releases import Release
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 4.0
+"""The default duration of the scenario."""
 RELEASE: Release = "older"
 """The release that all daemons run at the start."""
 

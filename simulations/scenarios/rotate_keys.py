@@ -1,4 +1,9 @@
-"""The encryption key is rotated under load, one daemon at a time, without rejecting any packet."""
+"""
+The encryption key is rotated under load, one daemon at a time, without rejecting any packet.
+
+The key is rotated in three steps, so that any two daemons can read each other's packets at all times. No
+daemon may reject a packet as undecryptable, even after a restart, and all daemons must allocate at the end.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +12,13 @@ from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, Stage
 from weaveipam.core.protocol.keyring import Key, KeyRing
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.5
+"""The default duration of the scenario."""
 OLD, NEW = Key(b"the old key.....".ljust(16)), Key(b"and the new one, which is longer")
+"""The encryption keys before and after the rotation. They deliberately differ in length."""
 KEYRING = KeyRing((OLD,))
+"""The keys with which the daemons start."""
 
 
 def play(stage: Stage) -> None:

@@ -1,4 +1,9 @@
-"""The link to one site has a delay of half a second, and is later also limited to 20 kB/s."""
+"""
+The link to one site has a delay of half a second, and is later also limited to 20 kB/s.
+
+A third of the daemons are at the remote site. They must keep allocating under both impairments, and the
+cluster must converge once the link is repaired.
+"""
 
 from __future__ import annotations
 
@@ -6,11 +11,13 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.5
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:
-    """Checks that the remote site serves under each impairment, and then heals the link."""
+    """Sends requests to the remote site under each impairment, and then repairs the link."""
     site = stage.names[: max(1, len(stage.names) // 3)]
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

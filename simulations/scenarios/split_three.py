@@ -1,11 +1,18 @@
-"""All sides of a three-way partition keep allocating. Two sides reconnect first, and then the third."""
+"""
+All sides of a three-way partition keep allocating. Two sides reconnect first, and then the third.
+
+Each side allocates from its own addresses, and transfers addresses only within that side. No address may be
+allocated twice, and the sides must merge their changes of ownership as they reconnect.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

@@ -1,11 +1,17 @@
-"""A partition into two halves. Both continue to allocate, and then it heals."""
+"""
+A partition into two halves. Both continue to allocate, and then it heals.
+
+No address may be allocated twice, and the daemons must converge after the partition has healed.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 6
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:

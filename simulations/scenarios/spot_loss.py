@@ -1,4 +1,10 @@
-"""Most nodes vanish without notice and their Node objects are deleted. A new node joins automatically."""
+"""
+Most nodes vanish without notice and their Node objects are deleted. A new node joins automatically.
+
+The lost nodes include the electors (voting members), so the cluster has no quorum until the controller
+removes their daemons. It must do that without an operator. The new node and a surviving node must then
+allocate, and the pod with the sticky name `db` is restarted on the new node.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +12,13 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 7
+"""The default number of daemons at the start."""
 MINUTES = 2.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/22"
+"""The address range of the pool."""
 CLOCKS_SET = True
-"""The wall clocks must be right, because the controller compares the times in identities and Node objects."""
+"""The hosts' wall clocks are correct, because the controller compares the ages of daemons and Nodes."""
 
 
 def play(stage: Stage) -> None:

@@ -1,14 +1,25 @@
-"""Nodes transfer whole blocks, and split a block only when the pool runs out."""
+"""
+Nodes transfer whole blocks, and split a block only when the pool runs out.
+
+With the pool setting `block_size`, daemons transfer aligned blocks, which keeps routing tables small. The
+setting must not waste addresses. One node must be able to allocate the whole pool, and so must all nodes
+together after a period in which the pool was nearly full.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 4
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/24"
+"""The address range of the pool."""
 BLOCK_SIZE = "/27"
+"""The pool's `block_size` setting, which is the size of the blocks that daemons transfer."""
 HOLD_S = 6.0
+"""The mean time for which a client holds its address, in seconds."""
 
 
 def play(stage: Stage) -> None:

@@ -1,15 +1,25 @@
-"""A daemon is paused until the others declare it dead and exhaust their addresses, and then resumes."""
+"""
+A daemon is paused until the others declare it dead and exhaust their addresses, and then resumes.
+
+Being declared dead is not the same as being removed, so the paused daemon keeps its addresses, and the others
+must not allocate them. After it resumes, it must allocate exactly the addresses that the others could not
+get. The pool must then be full.
+"""
 
 from __future__ import annotations
 
 from simulations.simulator.stage import Stage
 
 NODES = 5
+"""The default number of daemons at the start."""
 MINUTES = 1.0
+"""The default duration of the scenario."""
 
 
 def play(stage: Stage) -> None:
-    """Checks that the resumed daemon allocates exactly the addresses that the others could not get."""
+    """
+    Pauses one daemon, exhausts the addresses of the others, and then exhausts those of the resumed daemon.
+    """
     zombie, *others = stage.names
     size = stage.pool_size
     stage.run(stage.seconds / 5)

@@ -1,4 +1,11 @@
-"""Three zones fail in turn. The cluster then scales down to one node and up again, with no intervention."""
+"""
+Three zones fail in turn. The cluster then scales down to one node and up again, with no intervention.
+
+The electors (voting members) must be spread so that the loss of one zone leaves a quorum. While a zone is
+down, the others must promptly create a pool, admit a new node and serve new *sticky names*, which keep their
+addresses when a pod moves. After the scale-down, new nodes must be able to join and allocate, and the sticky
+names must still have their addresses.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +15,17 @@ from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 100
+"""The default number of daemons at the start."""
 MINUTES = 10.0
+"""The default duration of the scenario."""
 POOL = "10.32.0.0/16"
+"""The address range of the pool."""
 PRESET = "lan"
+"""The preset for the daemons' timeouts and intervals."""
 CLOCKS_SET = True
+"""The hosts' wall clocks are correct, because the controller compares the ages of daemons and Nodes."""
 ZONES = ("a", "b", "c")
+"""The names of the availability zones."""
 
 
 def play(stage: Stage) -> None:

@@ -1,8 +1,9 @@
 """
 The `off` fault: machines are permanently powered off, and no operator removes their daemons.
 
-The remaining daemons must continue to work as long as a quorum of the electors is running. If there is still
-no quorum once the faults have ended, a simulated operator removes the lost daemons after all.
+The remaining daemons must continue to work as long as a quorum of the electors (voting members) is running.
+If there is still no quorum once the faults have ended, the cluster cannot recover on its own, so a simulated
+operator then removes the lost daemons.
 """
 
 from __future__ import annotations
@@ -43,7 +44,8 @@ def has_majority(world: World) -> bool:
     """
     Returns whether the cluster makes decisions by majority, and a quorum of its electors is running.
 
-    The electors of each accepted proposal need a quorum too, because that proposal may already be decided.
+    A proposal that a daemon has accepted may already be decided, and may choose different electors. A quorum
+    of those electors must therefore be running too.
     """
     running = world.running()
     disks = [machine.disk.read() for machine in running]

@@ -1,13 +1,18 @@
 """
 Simulated clients that request addresses, hold them for a while, and release them.
 
-A client represents a pod and its container runtime. Clients also misbehave: they send duplicate requests,
-disconnect, and release addresses before they have received them. Whatever happens to a request, the runtime
-eventually releases the pod's key, and after a reboot it tells the daemon which pods still exist.
+A client represents a pod and its container runtime, and identifies its allocation by a *key*. Clients also
+misbehave: they send duplicate requests, disconnect, and release addresses before they have received them.
+Whatever happens to a request, the runtime eventually releases the pod's key, and after a reboot it tells the
+daemon which pods still exist.
 
-A durable allocation moves to another daemon when its own daemon leaves or is removed. The client then
-*follows* the allocation: it finds the daemon that has its key, and sends all further requests there. A
-*sticky name* keeps its addresses between clients, and is *idle* while no client uses it.
+Some clients request special kinds of allocation:
+
+- A *durable* allocation outlives its host. It moves to another daemon when its own daemon leaves or is
+  removed. The client then *follows* it: it finds the daemon that has its key, and sends all further requests
+  there.
+- A *temporary* allocation has a TTL, and expires unless the client renews it.
+- A *sticky name* keeps its addresses between clients, even while no client uses it.
 """
 
 from __future__ import annotations
@@ -140,7 +145,9 @@ class Clients:
         self._generation = 0
         """Incremented by each call to `load`, which invalidates the arrival that was already scheduled."""
         self._staying = False
-        """Whether clients keep their allocations beyond their hold time. See `stay`."""
+        """
+        Whether clients keep their allocations beyond their hold time, as they do during the final checks.
+        """
         self._numbers = count(1)
 
     def load(self, behaviour: ClientBehaviour, at: Sequence[str] = ()) -> None:
@@ -199,7 +206,7 @@ class Clients:
         return [pool for pool in self.world.pools if not is_name_pool(pool)]
 
     def forget_names(self) -> None:
-        """Releases all idle sticky names, as an operator would."""
+        """Releases all sticky names that no client is using, as an operator would."""
         for machine in self.world.running():
             listing = machine.show(GetAllocations())
             if not isinstance(listing, Allocations):
@@ -287,9 +294,10 @@ class Clients:
 
     def _may_have_expired(self, client: Client) -> bool:
         """
-        Returns whether only an expiry, as after a clock jump, can explain a missing key.
+        Returns whether a client's key is missing from its daemon because it expired, as after a clock jump.
 
-        Such a key was not transferred, and its client will renew it.
+        That is assumed if the daemon has expired some allocation and has never transferred any. The client
+        then renews the key there, instead of searching for it elsewhere.
         """
         reports = client.machine.reports
         return bool(client.ttl_s and reports["lease-expired"] and not reports["space-bequeathed"])
@@ -467,7 +475,9 @@ class Clients:
         self.world.timeline.after(ttl_s / RENEWALS, self._renew, client, request, ttl_s)
 
     def _is_lost(self, client: Client) -> bool:
-        """Returns whether a client's temporary allocation must have expired, on whichever daemon it was."""
+        """
+        Returns whether a client's temporary allocation has certainly expired, wherever it was transferred.
+        """
         return client.ttl_s is not None and self.world.now > client.allocated_at + GIVE_UP_TTLS * client.ttl_s
 
     # Departures

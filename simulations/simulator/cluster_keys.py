@@ -1,12 +1,16 @@
 """
 Simulated clients of cluster-wide keys and shared addresses, which any daemon can serve.
 
-Controllers request a cluster-wide key from any daemon, sometimes from two concurrently, and release it
-through any daemon. The containers of a virtual machine share its addresses across several hosts. Ordinary
-clients request exactly the addresses that the keys last had, so that a stale response soon causes a duplicate
-IP, which the checkers detect.
+A *cluster-wide key* has the same addresses at every daemon. Controllers request such a key from any daemon,
+sometimes from two concurrently, and release it through any daemon. A *shared address* is used by all
+containers of a virtual machine, which can run on several hosts.
 
-Each of the `KEYS_COUNT` *slots* holds one key, which is replaced with a new key from time to time.
+A daemon that responds from outdated state is hard to detect as long as no other client wants the address.
+Ordinary clients therefore request exactly the addresses that the keys last had, so that such a response soon
+causes a duplicate IP.
+
+The requests go to a few keys at a time. Each of the `KEYS_COUNT` *slots* holds one key, which is occasionally
+replaced with a new key.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ WAITS_S = (0.05, 1.0, 8.0)
 HOLD_S = 3.0
 """The mean time for which containers, and clients that request a specific address, hold their addresses."""
 IDLE_S = 6.0
-"""The mean time for which an idle key gets no requests."""
+"""The mean time for which `_suspend_key` leaves a key without requests."""
 DURABLE_CHANCE = 1 / 2
 """The probability that a request for a key is durable."""
 RETIRE_CHANCE = 0.2

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from simulations.simulator.stage import Stage
 
 BURST_DIVISOR = 5
-"""The divisor that limits a burst to a fraction of the pool, as some addresses are in use or cooling."""
+"""`try_allocate` requests at most one in this many addresses, because the others may not be free."""
 IMBALANCE_MAX = 16
 """
 The greatest factor by which a daemon's addresses can fall short of an even share.
@@ -21,7 +21,11 @@ Shares are uneven because a new daemon gets half of the largest aligned block th
 
 
 def minimum_share(stage: Stage) -> int:
-    """Returns how many addresses even an isolated daemon has free in a nearly empty pool. This can be 0."""
+    """
+    Returns how many free addresses every daemon is sure to own while the pool is nearly empty.
+
+    A daemon can allocate that many addresses even if it is isolated. The result is 0 if the pool is small.
+    """
     return stage.pool_size // (IMBALANCE_MAX * len(stage.names))
 
 

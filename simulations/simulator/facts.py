@@ -4,10 +4,16 @@ The facts that can be observed from outside a cluster: requests, responses, and 
 Checkers evaluate a run by these facts alone. Simulated clusters and clusters of real daemons produce the same
 kinds of facts, so the same checkers work for both.
 
-In every fact, `when` is the time in seconds since the start of the run, and `request` is the number that
-links a response to its request. A field called `life` holds a daemon's identity, which is its name and its
-incarnation. A *ring* is the map from the addresses of one network and IP family to their owners, and a
-*decision* is a change that the electors (voting members) agree on by consensus.
+In every fact, `when` is the time in seconds since the start of the run, and `request_id` links a response to
+its request. The descriptions use these terms:
+
+- A *key* is the name under which a client requests an allocation, such as a container ID. A *cluster-wide*
+  key can be requested at any daemon, and a *sticky name* keeps its addresses from one pod to the next.
+- A *durable* allocation survives a reboot and the loss of its host, unlike that of a pod.
+- A daemon's *identity* is its name plus an incarnation number, which changes when it loses its state.
+- A *ring* is the map from the addresses of one network and IP family to their owners.
+- A *decision* is a change that the electors (voting members) agree on by consensus.
+- A released address is *cooling* until it may be allocated again.
 """
 
 from __future__ import annotations
@@ -101,9 +107,9 @@ class PowerLost:
     when: float
     machine: str
     permanently: bool = False
-    """Whether the users of its durable allocations are permanently gone too."""
+    """Whether the clients of its durable allocations are gone too, so that those allocations may be lost."""
     lost: bool = True
-    """If `permanently` is set: whether the daemon is also permanently lost, rather than only the pods."""
+    """Whether the machine itself will never return. This is meaningful only if `permanently` is set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -325,9 +331,11 @@ class View:
     foreign: int = 0
     """The number of addresses that are in use on this daemon, but owned by other daemons."""
     unadopted: int = 0
-    """The number of `foreign` addresses whose owners have not yet confirmed that they protect them."""
+    """
+    The number of `foreign` addresses whose owners have not yet confirmed that they will not allocate them.
+    """
     lent: int = 0
-    """The number of its own addresses that it protects because they are in use on other daemons."""
+    """The number of its own addresses that it does not allocate, because they are in use on other daemons."""
     withheld: int = 0
     """The number of its own addresses that are not free, not cooling, and not in use locally."""
     reserved: int = 0
@@ -420,9 +428,10 @@ class Changed:
 @dataclass(frozen=True, slots=True)
 class Connected:
     """
-    From now on a quorum of the electors is connected, and the only fault is that some nodes are down.
+    The start or end of a period in which every request must succeed promptly.
 
-    In addition, the pools have free addresses, and clients and operators make only valid requests.
+    During such a period, a quorum of the electors is connected, and the only fault is that some nodes are
+    down. In addition, the pools have free addresses, and clients and operators make only valid requests.
     """
 
     when: float
@@ -432,7 +441,12 @@ class Connected:
 
 @dataclass(frozen=True, slots=True)
 class Reachable:
-    """From now on a quorum of the electors is running, no packet is lost, and all pool changes are valid."""
+    """
+    The start or end of a period in which consensus must make progress, although the network may be slow.
+
+    During such a period, a quorum of the electors is running, no packet is lost, and all pool changes are
+    valid.
+    """
 
     when: float
     round_trip_s: float = 0.0

@@ -1,9 +1,13 @@
 """
 The trials at the end of a random run: operations that the cluster must complete within a deadline.
 
-A trial runs only if the run had the corresponding fault. By then the random faults and the clients have
-stopped, so nothing can excuse a failure. Each trial drives the cluster through its `SimulatedStage`, as a
-scenario does, and returns early if the cluster is too small or otherwise unsuitable.
+While random faults are active, almost any request may legitimately fail, so those faults cannot reveal a
+cluster that is safe but stuck. The trials run after the faults and the clients have stopped, when nothing can
+excuse a failure.
+
+A trial runs only if the run had the corresponding fault. It drives the cluster through its `SimulatedStage`,
+as a scenario does, and returns early if the cluster is too small or otherwise unsuitable. The checkers
+evaluate the responses.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ ROUND_TRIPS_S = {"test": (0.1, 0.4), "lan": (0.4, 1.0, 2.0)}
 BUSY_S = 1.5
 """Seconds for which a daemon is paused, so that it misses the creation of a pool."""
 NOTICE_CHECKS = 3
-"""The wait for the electors to adapt to zones or to an announced scale-down, in units of `member_check_s`."""
+"""The time that electors get to adapt to zones or an announced scale-down, in units of `member_check_s`."""
 
 
 def grow_with_quorum(stage: SimulatedStage, rng: Random) -> None:
@@ -94,7 +98,11 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
 
 
 def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
-    """Creates a pool while one daemon is isolated, and then asks the isolated daemon to delete the pool."""
+    """
+    Creates a pool while one daemon is isolated, and then asks the isolated daemon to delete the pool.
+
+    That daemon does not know the pool, but must not conclude that it is already deleted.
+    """
     world, state = stage.world, stage.fault_state
     if len(world.running()) < len(ZONES):
         return
@@ -148,8 +156,8 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
     stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
     stage.lose(*(machine.name for machine in departing))
     _propose_everywhere(stage, "small", 64, 0.0)
-    # Restore the default `sync_wait`. With the long one for restored disks, the new daemon would wait until
-    # gossip has detected the lost members.
+    # Restore the default `sync_wait`. Runs with snapshots use a much longer one, with which the new daemon
+    # would wait until gossip has detected the lost members.
     default_s = AllocationSettings.preset(world.layout.preset).sync_wait_s
     world.allocation = replace(world.allocation, sync_wait_s=default_s)
     (new,) = stage.join(1)
@@ -182,6 +190,7 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
 
 
 def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
+    """Tells the checkers that consensus must make progress from now on."""
     stage.expect_healthy_disks()
     stage.world.emit(Reachable(stage.world.now, round_trip_s))
 

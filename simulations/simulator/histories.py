@@ -1,8 +1,12 @@
 """
 Simulated operators who query the allocation history, and check that it contains a known allocation.
 
-They also try to release the allocation's key with a wrong address. The ordinary checkers verify that such a
-release frees nothing.
+Each daemon keeps a history file of the allocations that have ended. An operator picks a current allocation,
+and a little later asks a random daemon to search the histories of all members for it. The response must
+contain the allocation, whether or not it has ended in the meantime.
+
+The operator also tries to release the allocation's key with a wrong address. The ordinary checkers verify
+that such a release frees nothing.
 """
 
 from __future__ import annotations

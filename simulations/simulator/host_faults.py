@@ -1,8 +1,13 @@
 """
 The state that all faults share, and the operations on hosts and daemons that faults are built from.
 
-A machine is *lost* if it is powered off with no plan to boot it again. Its daemon remains a member of the
-cluster until an operator *removes* it.
+Faults run concurrently, so they must know what the others have done. For example, a daemon that has crashed
+is restarted, unless another fault has powered off its host. `FaultState` tracks these conditions:
+
+- A machine is *lost* if it is powered off with no plan to boot it again. Its daemon remains a member of the
+  cluster until an operator *removes* it.
+- A daemon *leaves* if it hands over its addresses and exits voluntarily.
+- A daemon is *cordoned* if it has been warned that its host may be shut down soon.
 """
 
 from __future__ import annotations
@@ -82,16 +87,21 @@ class FaultState:
     leave_requests: dict[str, Peer] = field(default_factory=dict)
     """The identity that has been told to leave, by machine name."""
     cordons: dict[str, bool] = field(default_factory=dict)
-    """The machines whose daemons are cordoned, each with its value of `SetCordoned.may_stay`."""
+    """
+    The machines whose daemons are cordoned, each with whether the host may stay in the cluster after all.
+    """
     counts: dict[str, int] = field(default_factory=dict)
-    """The counts of the landmarks (rare situations) that only the faults can detect."""
+    """How often the faults caused each rare situation that `landmarks` lists, by its name."""
     powered_off_until: dict[str, float] = field(default_factory=dict)
     """The time until which each machine stays powered off, by machine name."""
     phase: int = 0
-    """Incrementing this number stops all recurring faults, even if `until` is extended afterwards."""
+    """The number of the current period of faults. Incrementing it stops all recurring faults permanently."""
     rebooted: set[str] = field(default_factory=set)
-    """The machines that rebooted when they lost their disk, so no pod has an earlier identity's address."""
+    """
+    The machines that were rebooted when they lost their disk, so that none of their old pods is running.
+    """
     stateful: StatefulSets = field(init=False)
+    """The simulated StatefulSets, which several faults share."""
 
     def __post_init__(self) -> None:
         self.stateful = StatefulSets(self.clients)
@@ -170,7 +180,7 @@ class FaultState:
                 self.restart_daemon(machine)
 
     def wait_for_members(self) -> None:
-        """Gives all daemons the long `sync_wait` that the manual requires for restoring snapshots."""
+        """Makes restarted daemons wait a long time for their peers, as the manual requires for snapshots."""
         self.world.allocation = replace(self.world.allocation, sync_wait_s=SYNC_WAIT_S)
         for machine in self.world.machines.values():
             allocation = replace(machine.settings.allocation, sync_wait_s=SYNC_WAIT_S)

@@ -1,9 +1,13 @@
 """
 Simulated operators who run network checks, and a stand-in for the part of the daemon that performs them.
 
-A real daemon gets its findings from the `weaveipam routes` process on its node. Here each daemon is given one
-fixed finding that contains its own name. These requests do not involve addresses, so the checkers verify that
-they disturb nothing, whatever the faults.
+In a network check, one daemon asks all members to inspect their nodes, and collects the problems that they
+find. A real daemon gets these *findings* from the `weaveipam routes` process on its node. Here each daemon is
+given one fixed finding that contains its own name, which reveals a finding that is attributed to the wrong
+node.
+
+The checks have nothing to do with addresses. They run alongside the faults so that the ordinary checkers
+notice if they disturb allocation.
 """
 
 from __future__ import annotations

@@ -1,7 +1,11 @@
 """
-Landmarks: the rare situations that a run can reach.
+Landmarks: the rare situations that a simulation run can reach, such as a crash in the middle of a commit.
 
-They serve as a coverage measure, because a run that never reaches a situation proves nothing about it.
+They serve as a coverage measure, because a run that never reaches a situation proves nothing about it. The
+summary of a run shows how often each landmark was reached.
+
+A landmark's name is the name of the counter that detects it. That is either an event that the daemon logs, or
+a counter of the simulated network, disks, clients or faults.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ performs on its simulated disk and network.
 of a batch form one commit, and no packet or response of the batch is sent before that commit has finished. A
 `stepwise` machine instead performs one effect at a time. The contract allows that too, and it lets a fault
 kill the daemon between any two effects.
+
+*Virtual time* is the time of the whole simulation. *Local time* is the reading of this machine's monotonic
+clock, which can drift and jump, and is the only time that the node sees.
 """
 
 from __future__ import annotations
@@ -145,7 +148,12 @@ class Machine:
         self.identity_count = 0
         """The number of identities that the daemon has had."""
         self.unmarked = False
-        """Whether the daemon has stored an allocation that its rollback mark does not cover yet."""
+        """
+        Whether the daemon has stored an allocation since it last raised its rollback mark.
+
+        The *rollback mark* is a counter that peers store, so that they can detect a restored snapshot. While
+        this flag is set, they could not detect that a restore has lost that allocation.
+        """
         self.paused = False
         self.stepwise = False
         """Whether effects are performed one at a time, instead of in batches with a group commit."""
@@ -206,6 +214,7 @@ class Machine:
 
     @property
     def _is_adopting(self) -> bool:
+        """Whether the node is still taking over allocations from another member, and so cannot list them."""
         return isinstance(self.node, Node) and self.node.is_adopting
 
     @property

@@ -1,4 +1,10 @@
-"""The `pools` and `new-pools` faults, in which operators and applications change pools during a run."""
+"""
+The `pools` and `new-pools` faults, in which operators and applications change pools during a run.
+
+With `pools`, simulated operators request the random changes that `pool_changes` generates, and sometimes
+request conflicting changes at two daemons. With `new-pools`, an application creates a pool and immediately
+uses it on another node, whose daemon may not have heard of the pool yet.
+"""
 
 from __future__ import annotations
 

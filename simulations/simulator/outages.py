@@ -1,9 +1,12 @@
 """
 Faults in which a node or a whole zone is down for a while, and then comes back with its disks.
 
-The `names`, `away` and `return` faults also run StatefulSets, so that sticky names, which keep their
-addresses from one pod to the next, change during the outage. Each public function starts one fault, and
-returns a description of its intensity.
+A node that returns has missed changes, and must not undo them with its outdated records. To provoke that, the
+`names`, `away` and `return` faults also run simulated StatefulSets. Their pods have *sticky names*, which
+keep their addresses from one pod to the next, and which are created, moved and released during the outage.
+
+Each public function starts one fault, and returns a description of its intensity. A node is *lost* if it is
+powered off with no plan to boot it again.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Release, Released
 
 ZONES = ("a", "b", "c")
+"""The names of the availability zones."""
 LABEL_S = 0.5
 """The mean time between two scans for nodes that have no zone yet."""
 

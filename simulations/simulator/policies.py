@@ -45,7 +45,9 @@ NAMES = ("vm1", "vm2", "vm3", "vm4")
 RESERVED_DIVISOR = 8
 """The divisor that limits both the reserved and the pre-allocated addresses to a fraction of a range."""
 COOLDOWNS_S = (0, 1, 3)
-"""The possible cooldowns. None exceeds a preset's, so waiting for the preset's cooldown is always enough."""
+"""
+The possible cooldowns of a pool. They never exceed the daemons' default, which the final checks wait for.
+"""
 NODE_LIMITS = (3, 8, 20)
 """The possible values of a pool's `node_limit`."""
 Labels = tuple[tuple[str, str], ...]
@@ -88,12 +90,12 @@ def make_restricted(pool: Pool) -> Pool:
 
 
 def make_derived(pool: Pool) -> Pool:
-    """Returns a copy of a pool that is marked as derived from NADs, so it serves overlapping ranges."""
+    """Returns a copy of a pool that is marked as derived from a NAD, and so serves requests for a range."""
     return replace(pool, manual=True, labels=tuple(sorted((*pool.labels, (NAD_NAMESPACE_LABEL, "x")))))
 
 
 def reserve_ipv6(pool: Pool) -> Pool:
-    """Returns a copy of a pool with all its IPv6 addresses reserved, as they are while being removed."""
+    """Returns a copy of a pool with all its IPv6 addresses reserved, as when an operator phases them out."""
     ranges = (
         replace(part, reserved=_usable_ranges(part)) if part.family is Family.V6 else part
         for part in pool.ranges
@@ -160,8 +162,9 @@ class RequestOptions(NamedTuple):
     network: str = DEFAULT_NETWORK
     wants: tuple[Want, ...] = ()
     name: str = ""
-    """The pod's namespace and labels, which the selectors of a pool are matched against."""
+    """The name for which a pool may have a pre-allocated address, or the sticky name if `sticky` is set."""
     subject: Subject = NOBODY
+    """The pod's namespace and labels, which the selectors of a pool are matched against."""
     sticky: bool = False
     routed: tuple[tuple[Family, Range], ...] = ()
     """The pool ranges for which the client's host has routes."""
@@ -266,7 +269,7 @@ def _preallocated_names(pool: Pool) -> dict[tuple[Family, int], str]:
 
 
 def kind_for(pool: Pool | None) -> str:
-    """Returns the prefix kind to request from a pool. An aggregate rejects requests without a kind."""
+    """Returns the `Want.kind` to use with a pool. Only a pool of the kind `aggregate` requires one."""
     return PrefixKind.LOOPBACK.value if pool is not None and pool.kind == PrefixKind.AGGREGATE else ""
 
 

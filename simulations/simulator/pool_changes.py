@@ -1,8 +1,11 @@
 """
 Generates the random pool changes of a simulated operator: create, grow, shrink, disable, enable and delete.
 
-All new pools take their ranges from one small stock, so the addresses of one pool soon belong to another.
-Some pools have a *prefix kind*, such as `aggregate`, which determines the pools that they can be nested in.
+All new pools take their ranges from one short list, `STOCK`. Addresses that one pool gives up therefore soon
+belong to another, which is when an outdated owner could cause duplicate IPs.
+
+Pools in the network `NESTED` also have a *prefix kind*, such as `aggregate`. The kinds determine which pools
+can be nested inside which others.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """
 Waits for a cluster to adapt to the members that are down, and reports the result to the checkers.
 
-A cluster adapts by replacing the electors that are down, and by marking the members that are down as absent.
-The `resilience` checker evaluates the resulting `Quiet` fact.
+A cluster adapts in two ways. It replaces the electors (voting members) that are down, and it marks all
+members that are down as absent, so that later decisions do not wait for them. This module describes the
+result in a `ClusterAdapted` fact, which the `resilience` checker evaluates.
 """
 
 from __future__ import annotations
@@ -37,7 +38,9 @@ def wait_for_adaptation(stage: SimulatedStage) -> None:
 
 
 def _quiet_fact(state: FaultState) -> Quiet | None:
-    """Builds a `Quiet` fact from the disks of the running daemons, or returns None if there is no quorum."""
+    """
+    Describes the electors and members according to the daemons' disks, or returns None without a quorum.
+    """
     world = state.world
     if not has_majority(world):
         return None
@@ -51,6 +54,7 @@ def _quiet_fact(state: FaultState) -> Quiet | None:
         for machine in running
         if machine.name not in state.cordons
     }
+    # Each elector stores a roster of the members. Count only the members that all running electors know.
     running_electors = (machine for machine in running if machine.life in config.electors)
     rosters = [
         {record.peer for record in machine.disk.read() if isinstance(record, RosterEntry)}

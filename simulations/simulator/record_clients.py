@@ -1,8 +1,14 @@
 """
-Simulated clients of durable records: ordinary durable keys, cluster-wide keys and sticky names.
+Simulated clients of durable records, which are the allocations that must survive the loss of a disk.
+
+There are three kinds of record:
+
+- An *ordinary* durable key belongs to the node at which it was first requested.
+- A *cluster-wide* key can be requested and released at any daemon.
+- A *sticky name* keeps its addresses from one pod to the next, on any node.
 
 These clients represent virtual machines and StatefulSets, so they outlive both the host that served them and
-its disk. Each client has at most one request in progress.
+its disk. Each client has at most one request in progress. The `records` checker evaluates the responses.
 """
 
 from __future__ import annotations
@@ -47,13 +53,13 @@ class RecordClient:
     addresses: tuple[Address, ...] = ()
     """The addresses of its latest successful allocation, even if it has released them since."""
     is_held: bool = False
-    """Whether it has received addresses, and has not asked to release them since."""
+    """Whether the client has received addresses, and has not asked to release them since."""
     is_releasing: bool = False
     """Whether its latest request was a release that has not succeeded."""
     is_busy: bool = False
     """Whether it has a request in progress."""
     may_allocate_at: float = 0.0
-    """The time until which a delayed copy of its release could still arrive and undo a new allocation."""
+    """The earliest time for a new allocation. Until then, a delayed copy of the release could undo it."""
 
 
 class RecordClients:

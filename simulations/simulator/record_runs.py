@@ -1,10 +1,16 @@
 """
 Random runs that test durable records by repeatedly losing one disk.
 
-In other random runs the faults never pause, so few records are certain to be replicated when a disk is lost.
-These runs proceed in rounds instead: transient faults, usually a recovery, the loss of one disk, more
-transient faults, and the removal of the lost identity. Clients allocate, repeat and release their records
-throughout.
+*Durable records* are the keys and sticky names that daemons replicate, so that they survive the loss of a
+disk. In other random runs the faults never pause, so few records are certain to be replicated when a disk is
+lost, and the checkers must excuse most losses. These runs proceed in rounds instead:
+
+1. Transient faults occur, such as partitions and crashes.
+2. The cluster usually gets time to recover and to replicate its records.
+3. One disk is lost.
+4. An operator removes the lost daemon identity, sometimes during further transient faults.
+
+Clients allocate, repeat and release their records throughout.
 """
 
 from __future__ import annotations
@@ -26,10 +32,16 @@ TRANSIENT = frozenset(
 )
 """The faults that these runs can have. None of them loses a disk, and all of them can be repaired."""
 LOSSES = ("replaced", "damaged", "rolled-back", "restored", "removed")
-"""The ways in which a disk can be lost."""
+"""
+The ways in which a disk can be lost.
+
+`restored` and `rolled-back` both restore a snapshot, with and without running `weaveipam restored`. `removed`
+loses the whole host, which returns after its daemon has been removed.
+"""
 KINDS: tuple[RecordKind, ...] = ("ordinary", "ordinary", "cluster", "sticky")
 """The kinds of record that new clients choose from. Ordinary keys are twice as likely."""
 CLIENTS_MAX = 32
+"""The most clients in one run."""
 REQUESTS_PER_S = (1.0, 4.0, 10.0)
 """The possible request rates of a run."""
 OUTAGE_CHANCE, DOWNGRADE_CHANCE = 0.4, 0.15
@@ -40,7 +52,8 @@ WITNESSES_MAX = 2
 """
 The number of peers that must be able to detect a rollback, if the cluster has that many.
 
-This matters if the operator restores a snapshot without running `weaveipam restored`.
+If the operator restores a snapshot without running `weaveipam restored`, the daemon can learn only from these
+peers that its disk is outdated.
 """
 WITNESS_S = 10.0
 """Seconds to wait for those peers. After that, the operator runs `weaveipam restored` instead."""

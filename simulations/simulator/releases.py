@@ -1,9 +1,10 @@
 """
 The wire formats of the simulated releases, for testing upgrades and downgrades.
 
-The two `RELEASES` differ as this release and the next one might: the newer one has a higher wire version, an
-extra message and a few extra fields. The older one ignores packets of the higher version. `PREVIOUS` is the
-wire format of the actual previous release.
+The simulator has only the current code, so it imitates another release by giving that code a different wire
+format. The two entries of `RELEASES` differ as this release and the next one might: the newer one has a
+higher wire version, an extra message and a few extra fields. The older one ignores packets of the higher
+version.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ _SINCE = {
     "Ping.stream": WIRE_VERSION + 1,
     "Ack.hints": WIRE_VERSION + 1,
 }
-"""The wire version that introduces each message or field. The newer release adds the last four."""
+"""
+The wire version that introduces each message or field.
+
+The last four entries really exist already. Declaring them as new hides them from the older release.
+"""
 
 
 class Strict(Wire):
@@ -42,4 +47,6 @@ RELEASES: dict[Release, Wire] = {
     "older": Strict(Schema(WIRE_VERSION, since=_SINCE)),
     "newer": Strict(Schema(WIRE_VERSION + 1, since=_SINCE)),
 }
+"""The wire format of each simulated release."""
 PREVIOUS = Strict(SCHEMA)  # 0.4.0 has the same wire version
+"""The wire format of the actual previous release."""

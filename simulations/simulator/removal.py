@@ -1,11 +1,13 @@
 """
 Simulated operators who remove the daemons of lost machines.
 
-An operator uses `weaveipam peer remove` as a person would: ask one daemon, read the response, and ask again
-until the removal is done. If that daemon is down or does not know the member, the operator tries another
-daemon.
+A dead daemon keeps its addresses until an operator removes it. The simulated operator uses `weaveipam peer
+remove` as a person would: ask one daemon, read the response, and ask again until the removal is done. If that
+daemon is down or does not know the member, the operator tries another daemon. If the removal waits for
+another lost member, the operator adds that member to the command.
 
-A member is specified either by its name or, for one particular identity, as `NAME#INCARNATION`.
+A member is specified either by its name or, for one particular identity, as `NAME#INCARNATION`. A machine
+gets a new identity when it loses its disk, and its earlier identity must then be removed too.
 """
 
 from __future__ import annotations
@@ -64,7 +66,12 @@ WAIT_CHECKS_MAX = 5
 
 
 class AdmissionOperator:
-    """An operator who, after the faults have ended, removes lost electors that block a daemon's admission."""
+    """
+    An operator who helps new daemons to join after the faults have ended.
+
+    A new daemon must be admitted by a quorum of the electors (voting members). If it is waiting for electors
+    that are lost, this operator removes them.
+    """
 
     def __init__(self, state: OperatorContext, rng: Random) -> None:
         self._state = state
@@ -126,7 +133,9 @@ class Removal:
         self.waiting_for = ""
         """What the removal is waiting for, according to the latest response."""
         self._awaited: set[str] = set()
-        """The members that the removal is waiting for, or empty if it is also waiting for something else."""
+        """
+        The members whose response the removal awaits, or empty if it is also waiting for something else.
+        """
         self._state = state
         self._world = state.world
         self._names = sorted(name for name in names if "#" not in name)
@@ -183,7 +192,7 @@ class Removal:
         self._world.timeline.after(REPEAT_S, self.ask)
 
     def _uninformed_daemons(self) -> set[str]:
-        """Returns the daemons that know none of the members, which a person would not ask again."""
+        """Returns the daemons that know none of the members to remove, so that asking them is pointless."""
         unknown = [self._unknown_to.get(name, set()) for name in (*self._names, *self._identities)]
         return set.intersection(*unknown) if unknown else set()
 
@@ -234,8 +243,8 @@ class Removal:
         )
         self._names = [name for name in self._names if name not in self._asked_names]
         self._world.emit(Removed(self._world.now, progress.removed))
-        # While a daemon appears to be running, its name refers to an earlier identity, and only that one has
-        # been removed. So specify the latest identity explicitly.
+        # If a daemon appears to be running, its bare name selects only its earlier identities. The identity
+        # that was lost last may therefore still be a member, and must be specified explicitly.
         self._identities -= self._asked_identities
         self._identities.update(str(self._lost_identities[name]) for name in not_removed)
         self._record_unknown(())  # the command may still list members that no remaining daemon knows

@@ -1,8 +1,17 @@
 """
 The `restore` fault: an elector is rolled back while all other daemons that know of a decision are down.
 
-The rest of the cluster is then asked for a decision that contradicts the forgotten one. All daemons have a
-long `sync_wait`, as the manual requires for restoring snapshots.
+Paxos assumes that an elector (voting member) never forgets its vote, but restoring a snapshot makes it
+forget. The fault sets up the worst case:
+
+1. It takes a snapshot of one elector, and powers off all daemons except a minimal quorum with that elector.
+2. That quorum decides to create a pool.
+3. The elector is restored from the snapshot, the rest of the quorum is powered off, and the other daemons
+boot. No running daemon now knows of the decision.
+4. A daemon is asked to create an overlapping pool, which contradicts the forgotten decision.
+
+The daemons must not end up with different configurations. They all have a long `sync_wait`, which is the time
+for which a restarted daemon waits for its peers, as the manual requires for restoring snapshots.
 """
 
 from __future__ import annotations
@@ -60,7 +69,7 @@ class _Restore:
 
     def begin(self) -> bool:
         """
-        Powers off all but a bare quorum that includes the elector, and asks that quorum for a decision.
+        Powers off all but a minimal quorum that includes the elector, and asks that quorum for a decision.
 
         Returns False, and does nothing, if the cluster is not in a suitable state for that.
         """
@@ -71,7 +80,7 @@ class _Restore:
         others = [
             machine for machine in running if machine is not elector and machine.life in progress.electors
         ]
-        # A bare quorum is the elector plus half of all electors, and some elector must remain outside it.
+        # A minimal quorum is the elector plus half of all electors, and some elector must remain outside it.
         if not 0 < len(progress.electors) // 2 < len(others):
             return False
         informed = self._rng.sample(others, len(progress.electors) // 2)

@@ -76,11 +76,11 @@ Otherwise the daemons create that pool when it is first needed.
 STICKY_CLIENT_CHANCE = 0.3
 """The probability that a client uses a name, in a run with sticky names."""
 INSPECTION_CHANCE = 0.1
-"""The probability that operators run network checks and, independently, that they query the history."""
+"""The probability that a run has network checks. It has history queries with the same probability."""
 CLUSTER_KEYS_CHANCE = 2 / 3
 """The probability that a run with sticky names also has cluster-wide keys and shared addresses."""
 BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
-"""The block settings that a run's first pool can have, each with its probability."""
+"""The pool settings for address blocks, each with the probability that a run's first pool has it."""
 BLOCKS_POOL_MIN = 64
 """The size of the smallest pool that can have a block setting."""
 CORE_CHANCE = 0.4
@@ -402,7 +402,12 @@ def _preset(nodes: int, wanted: str) -> str:
 
 
 def _keyring(seed: str) -> KeyRing:
-    """Returns one key or none. Only daemons without a key see duplicated packets, as `Seal` rejects them."""
+    """
+    Returns a key ring with one random key, or with none.
+
+    Both cases need testing, because encryption rejects duplicate packets before the rest of the daemon sees
+    them.
+    """
     rng = Random(f"{seed}/keyring")
     return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < ENCRYPTION_CHANCE else UNSEALED
 

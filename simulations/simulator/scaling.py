@@ -1,4 +1,11 @@
-"""The `scale-down` fault: many nodes disappear together, as with an autoscaler or spot instances."""
+"""
+The `scale-down` fault: many nodes disappear together, as with an autoscaler or spot instances.
+
+The departing nodes may include most electors (voting members). If the cluster gets advance notice, it can
+elect surviving nodes instead, and so keeps its quorum. The notice reaches it in one or both of two ways: the
+departing daemons learn that their nodes are cordoned, or the controller asks a daemon to replace them as
+electors.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +21,7 @@ from weaveipam.core.protocol.requests.settings import SetJoin
 
 CORDON, CONTROLLER = "cordon", "controller"
 ANNOUNCEMENTS = ((CORDON,), (CONTROLLER,), (CORDON, CONTROLLER))
-"""The ways to announce a scale-down: cordon the departing daemons, have the controller act, or both."""
+"""The possible combinations of ways in which a scale-down is announced."""
 REPEAT_S = 1.0
 """Seconds between two of the controller's requests to replace the departing electors."""
 
@@ -52,7 +59,9 @@ def _knows_all(machine: Machine, names: Sequence[str]) -> bool:
 
 
 def make_only_seed(state: FaultState, machine: Machine) -> None:
-    """Makes a machine the only seed, so that it keeps its disk, and adds it to all other join lists."""
+    """
+    Makes a machine the daemon through which all others join. Faults never destroy the disk of that seed.
+    """
     state.seeds = (machine.name,)
     for other in state.world.machines.values():
         join = tuple(dict.fromkeys((*other.settings.join, machine.settings.endpoint)))

@@ -1,8 +1,9 @@
 """
 Starts a large cluster in its steady state, in which every daemon owns a share and knows all other members.
 
-Letting a thousand daemons join would take longer than most runs of that size. So this module writes their
-disks directly, and sends each daemon one packet that lists all members.
+Letting a thousand daemons join would take longer than most runs of that size. This module therefore writes
+the records of an established cluster directly to their disks, and sends each daemon one packet that lists all
+members.
 """
 
 from __future__ import annotations
@@ -63,7 +64,9 @@ class SteadyState:
         """The records that every member has on its disk."""
 
     def own(self, member: Peer) -> list[Record]:
-        """Returns the records that are specific to one member's disk, apart from those in `known`."""
+        """
+        Returns the records that only this member has on its disk, apart from the addresses of its peers.
+        """
         return [Identity(member), *(self._roster if member in self._electors else ())]
 
 
@@ -77,7 +80,7 @@ def start_settled(world: World, machines: Sequence[Machine], rng: Random) -> Non
     )
     settled = SteadyState(genesis, [*zip(peers, endpoints, strict=True)], _divide_pools(genesis.pools, peers))
     common = _write_records(Disk(rng), settled.common)
-    # A membership list that covers all hash buckets, and therefore all members.
+    # A member list is divided into `PLACES` hash buckets. This message covers all of them.
     member_list = MemberShare(0, PLACES, False, settled.rumours)
     seal = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
     for number, machine in enumerate(machines):

@@ -3,6 +3,9 @@ The implementation of `Stage` in virtual time, and the final checks at the end o
 
 `Stage` is the interface through which a scenario controls its cluster. Random runs use this implementation
 too, together with its clients, its observer and its fault state.
+
+The final checks repair all faults, wait for the daemons to converge, and then allocate every free address. If
+fewer addresses can be allocated than should be free, some have leaked.
 """
 
 from __future__ import annotations
@@ -366,7 +369,7 @@ class SimulatedStage:
         return not any(client.key in self.clients.active for client in clients)
 
     def settle(self) -> None:
-        """Ends all faults, and waits up to `SETTLE_ROUNDS` after slow links have drained for convergence."""
+        """Ends all faults and waits for convergence, for `SETTLE_ROUNDS` plus the backlog of slow links."""
         self.world.emit(Connected(self.world.now, holds=False))
         faults.end(self.fault_state)
         self.observer.mark("cut", "healed")
@@ -382,7 +385,7 @@ class SimulatedStage:
         if not has_converged and not any(
             machine.idle and is_ready(machine) for machine in self.world.running()
         ):
-            wait_s += self.world.allocation.sync_wait_s  # the last member is right to wait for lost ones
+            wait_s += self.world.allocation.sync_wait_s  # a restarted daemon waits that long for lost peers
             has_converged = self.wait(self._has_converged, wait_s, self.world.gossip.probe_interval_s)
         if not has_converged:
             state = "; ".join(self._convergence_obstacles()) or "the daemons' state keeps changing"
@@ -405,8 +408,8 @@ class SimulatedStage:
         self.run(EXPIRED_TTLS * self.clients.ttl_s_max)
         self.recall_names()
         self.clients.release_inherited()
-        # An owner *lends* an address that is in use on another daemon. If the owner has missed the release of
-        # that address, it keeps the address until the loan expires.
+        # An owner does not allocate an address that it knows to be in use on another daemon, and reports it
+        # as *lent*. If the owner has missed the release, the address becomes free only after a timeout.
         self.wait(self._lends_nothing, self.world.allocation.unrenewed_loan_s, SLICE_S)
         # On slow links, packets of machines that are gone may still be in flight.
         self.run(self._queued_s + quiet_s(self.world.allocation))
@@ -449,7 +452,8 @@ class SimulatedStage:
         used = sum(view.used.get(name, 0) for view in views.values() for name in pools)
         fenced = sum(min(view.withheld, view.lent) for view in views.values())
         reserved = sum(view.reserved for view in views.values())
-        # Take the maximum, because only the receivers know the last ranges of a daemon that has left.
+        # Take the maximum, because some daemons may not know yet who received the addresses of a daemon that
+        # left.
         unreachable = max(view.unreachable for view in views.values())
         expected = first.size - unreachable - used - fenced - reserved
         if (

@@ -1,4 +1,9 @@
-"""The `parked` fault: one node is isolated for a long time, while spot nodes join, vanish and are removed."""
+"""
+The `parked` fault: one node is isolated for a long time, while spot nodes join, vanish and are removed.
+
+The isolated node is called *parked*. It keeps running, but takes no part in the removals of the spot nodes.
+Those removals must not reclaim an address that the parked node has received.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +35,15 @@ class _Parking:
         self.isolation_s, self.lifetime_s = rng.choice((8.0, 30.0)), rng.choice((1.0, 4.0))
         self.is_hidden = rng.random() < 1 / 2
         """
-        Whether spot nodes are also isolated from the parked node. If not, only they know of transfers to it.
+        Whether the spot nodes are isolated from the parked node too.
+
+        If they are not, they can transfer addresses to it without the rest of the cluster knowing.
         """
         self._parked: list[str] = []
         """The name of the isolated node, as a list that is empty while no node is isolated."""
 
     def park(self, machine: Machine) -> None:
+        """Isolates a machine, unless a partition is in progress or the cluster cannot spare the machine."""
         state, world = self._state, self._world
         others = [name for name in world.machines if name not in {*state.gone, machine.name}]
         if (
@@ -53,6 +61,7 @@ class _Parking:
         world.timeline.after(self.isolation_s, self._unpark)
 
     def add_spot(self) -> None:
+        """Adds a spot node if a node is parked, and schedules the spot node's loss."""
         state = self._state
         if not self._parked or not self._world.network.is_cut or state.counts.get("spot", 0) >= SPOTS_MAX:
             return

@@ -29,6 +29,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, RingId
 NAMES_MAX = 6
 """The most names that are in use at one time."""
 ACTIONS_PER_S = 6.0
+"""The mean rate at which names are created, moved or released."""
 
 
 @dataclass(slots=True)
@@ -125,7 +126,9 @@ class StatefulSets:
         return name.pod
 
     def _move(self, name: _Name) -> None:
-        """Performs the next half of a move: deletes the name's pod, or starts a new one if it has none."""
+        """
+        Deletes a name's pod, or starts a new one on a random node if it has none. Two calls move the name.
+        """
         if name.pod is not None and self._has_pod(name):
             self._clients.leave(name.pod)
         else:

@@ -33,9 +33,7 @@ _IMPLIED: dict[type, tuple[str, ...]] = {
     DecisionProgress: ("needs_survivors",),
     RoutingView: ("missing",),
 }
-"""
-The fields that are omitted from the hash, because a message in the same response has the same information.
-"""
+"""The fields that the hash omits, by response type, because the response's text has the same information."""
 
 
 class Trace:
@@ -43,11 +41,11 @@ class Trace:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        """The latest events as (time, machine, event, detail)."""
         self.keyring = UNSEALED
         """The keys with which packets are decrypted for the readable lines."""
         self._hash = blake2b(digest_size=16)
         self._tail: deque[tuple[float, str, str, object]] = deque(maxlen=TAIL_EVENTS)
+        """The latest events as (time, machine, event, detail)."""
         self._frozen: tuple[str, ...] = ()
 
     def note(self, machine: str, event: str, detail: object = "") -> None:

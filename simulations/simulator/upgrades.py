@@ -1,4 +1,9 @@
-"""The `upgrade` fault: daemons are restarted with a different release."""
+"""
+The `upgrade` fault: daemons are restarted with a different release.
+
+The fault switches daemons at random between the two simulated releases in `releases`, which differ in their
+wire format. A cluster must keep working with any mixture of the two.
+"""
 
 from __future__ import annotations
 

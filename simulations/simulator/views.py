@@ -1,8 +1,11 @@
 """
-Queries a simulated daemon with read-only requests, and converts the responses for facts and samples.
+Queries a simulated daemon with read-only requests, and converts the responses for the checkers and charts.
 
-The queries go through `Machine.show`, so they do not affect the simulation. A `Run` is a contiguous range
-with one owner in a ring, which is the map of address ownership for one network and IP family.
+The queries go through `Machine.show`, so they do not affect the simulation. The main function is `view_of`,
+which collects everything that a daemon reports into one `View`.
+
+A *ring* is the map of address ownership for one network and IP family, and a `Run` is a contiguous range with
+one owner in a ring.
 """
 
 from __future__ import annotations
@@ -79,7 +82,11 @@ def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tup
 
 
 def progress_of(machine: Machine, names: Iterable[str] = ()) -> DecisionProgress | None:
-    """Returns a daemon's progress with decisions and with removing `names`, or None if it has no cluster."""
+    """
+    Returns the state of a daemon's consensus decisions, or None if it belongs to no cluster.
+
+    The result also tells which identities of the members in `names` are removed.
+    """
     response = machine.show(GetDecisionProgress(tuple(names)))
     return response if isinstance(response, DecisionProgress) else None
 

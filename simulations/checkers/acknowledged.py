@@ -21,10 +21,10 @@ from dataclasses import dataclass
 from simulations.checkers.base import Address
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
     Fact,
     KeyAllocated,
     KeyReleased,
+    KeyRequested,
     Moved,
     PowerLost,
     RecordsLost,
@@ -36,10 +36,8 @@ Holder = tuple[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
-    """
-    The addresses that a daemon has acknowledged for a key, and the period for which they are guaranteed.
-    """
+class Guarantee:
+    """The addresses that a daemon has acknowledged for a key, and how long they are guaranteed."""
 
     addresses: tuple[Address, ...]
     durable: bool
@@ -53,8 +51,8 @@ class Held:
 class TrackedRequest:
     """A client request, together with what is known about its key."""
 
-    asked: Asked
-    held: Held | None = None
+    request: KeyRequested
+    guarantee: Guarantee | None = None
     """The key's guarantee, if any, just before the response. For a release, it is that before the request."""
     may_be_outdated: bool = False
     """
@@ -67,7 +65,7 @@ class TrackedRequest:
     @property
     def holder(self) -> Holder:
         """The machine and the key of the request."""
-        return self.asked.machine, self.asked.key
+        return self.request.machine, self.request.key
 
 
 class Acknowledged:
@@ -77,7 +75,7 @@ class Acknowledged:
         self._pending: dict[int, TrackedRequest] = {}
         self._pending_by_holder: dict[Holder, list[TrackedRequest]] = {}
         """The pending requests of each holder."""
-        self._held: dict[Holder, Held] = {}
+        self._guarantees: dict[Holder, Guarantee] = {}
         self._expiries: list[tuple[float, Holder]] = []
         """A heap of expiry times. An entry is stale if the allocation was renewed or released since."""
         self.ended: list[Holder] = []
@@ -85,14 +83,14 @@ class Acknowledged:
 
     def addresses(self, holder: Holder) -> tuple[Address, ...]:
         """Returns the addresses that a key is guaranteed to hold."""
-        held = self._held.get(holder)
-        return () if held is None else held.addresses
+        guarantee = self._guarantees.get(holder)
+        return () if guarantee is None else guarantee.addresses
 
     def on_fact(self, fact: Fact) -> TrackedRequest | None:
         """Processes a fact, and returns the request that it completes or abandons, if any."""
         self._expire(fact.when)
         match fact:
-            case Asked():
+            case KeyRequested():
                 self._start_request(fact)
             case KeyAllocated() | KeyReleased() | Refused() | Abandoned():
                 return self._finish_request(fact)
@@ -109,76 +107,76 @@ class Acknowledged:
         self.ended.clear()
         while self._expiries and self._expiries[0][0] <= now:
             _, holder = heapq.heappop(self._expiries)
-            held = self._held.get(holder)
-            if held is not None and held.until <= now:
-                del self._held[holder]
+            guarantee = self._guarantees.get(holder)
+            if guarantee is not None and guarantee.until <= now:
+                del self._guarantees[holder]
                 self.ended.append(holder)
 
-    def _hold(self, holder: Holder, held: Held) -> None:
-        self._held[holder] = held
-        if held.until < math.inf:
-            heapq.heappush(self._expiries, (held.until, holder))
+    def _add_guarantee(self, holder: Holder, guarantee: Guarantee) -> None:
+        self._guarantees[holder] = guarantee
+        if guarantee.until < math.inf:
+            heapq.heappush(self._expiries, (guarantee.until, holder))
 
     def _move(self, before: Holder, after: Holder) -> None:
         """Moves an allocation to another machine. Pending responses for the key may predate the move."""
         for tracked in (*self._pending_by_holder.get(before, ()), *self._pending_by_holder.get(after, ())):
             tracked.may_be_outdated = True
-        held = self._held.pop(before, None)
-        if held is not None:
-            self._hold(after, held)
+        guarantee = self._guarantees.pop(before, None)
+        if guarantee is not None:
+            self._add_guarantee(after, guarantee)
 
-    def _start_request(self, asked: Asked) -> None:
-        tracked = TrackedRequest(asked)
+    def _start_request(self, request: KeyRequested) -> None:
+        tracked = TrackedRequest(request)
         others = self._pending_by_holder.setdefault(tracked.holder, [])
-        tracked.may_be_outdated = any(not other.asked.is_allocation for other in others)
-        if not asked.is_allocation:
-            tracked.held = self._held.pop(tracked.holder, None)
+        tracked.may_be_outdated = any(not other.request.is_allocation for other in others)
+        if not request.is_allocation:
+            tracked.guarantee = self._guarantees.pop(tracked.holder, None)
             for other in others:
                 other.may_be_outdated = True
         others.append(tracked)
-        self._pending[asked.request] = tracked
+        self._pending[request.request_id] = tracked
 
     def _finish_request(
         self, fact: KeyAllocated | KeyReleased | Refused | Abandoned
     ) -> TrackedRequest | None:
-        tracked = self._pending.pop(fact.request, None)
+        tracked = self._pending.pop(fact.request_id, None)
         if tracked is None:
             return None
-        holder, asked = tracked.holder, tracked.asked
+        holder, request = tracked.holder, tracked.request
         self._pending_by_holder[holder].remove(tracked)
         if not self._pending_by_holder[holder]:
             del self._pending_by_holder[holder]
-        if asked.is_allocation:
-            tracked.held = self._held.get(holder)
-        elif tracked.held is not None and tracked.held.until <= fact.when:
-            tracked.held = None
+        if request.is_allocation:
+            tracked.guarantee = self._guarantees.get(holder)
+        elif tracked.guarantee is not None and tracked.guarantee.until <= fact.when:
+            tracked.guarantee = None
         if tracked.may_be_outdated:
             return tracked
         if isinstance(fact, KeyAllocated):
-            durable = asked.durable or (tracked.held is not None and tracked.held.durable)
-            until = math.inf if fact.guaranteed_s is None else asked.when + fact.guaranteed_s
-            self._hold(holder, Held(fact.addresses, durable, fact.when, until))
-        elif isinstance(fact, Refused) and not asked.is_allocation and tracked.held is not None:
-            self._hold(holder, tracked.held)
+            durable = request.durable or (tracked.guarantee is not None and tracked.guarantee.durable)
+            until = math.inf if fact.guaranteed_s is None else request.when + fact.guaranteed_s
+            self._add_guarantee(holder, Guarantee(fact.addresses, durable, fact.when, until))
+        elif isinstance(fact, Refused) and not request.is_allocation and tracked.guarantee is not None:
+            self._add_guarantee(holder, tracked.guarantee)
         return tracked
 
     def _apply_loss(self, fact: PowerLost | RecordsLost) -> None:
         """Drops the guarantees that a power failure or a lost disk ends, and distrusts pending responses."""
         for tracked in self._pending.values():
-            if tracked.asked.machine == fact.machine:
+            if tracked.request.machine == fact.machine:
                 tracked.may_be_outdated = True
         for holder in list(self.holders(fact.machine)):
-            if isinstance(fact, RecordsLost) or fact.permanently or not self._held[holder].durable:
-                del self._held[holder]
+            if isinstance(fact, RecordsLost) or fact.permanently or not self._guarantees[holder].durable:
+                del self._guarantees[holder]
 
     def all_holders(self) -> Iterator[Holder]:
         """Returns all holders that have a guaranteed allocation, in the order of their first responses."""
-        return iter(tuple(self._held))
+        return iter(tuple(self._guarantees))
 
-    def held(self, holder: Holder) -> Held | None:
+    def guarantee(self, holder: Holder) -> Guarantee | None:
         """Returns the guaranteed allocation of a key, or None if it has none."""
-        return self._held.get(holder)
+        return self._guarantees.get(holder)
 
     def holders(self, machine: str) -> Iterator[Holder]:
         """Returns a machine's holders that have a guaranteed allocation, in the order of first responses."""
-        return (holder for holder in self._held if holder[0] == machine)
+        return (holder for holder in self._guarantees if holder[0] == machine)

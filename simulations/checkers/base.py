@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Protocol
 
 from ring.address import Range, format_range
-from simulations.simulator.facts import Abandoned, Asked, Fact, KeyAllocated, KeyReleased, Refused
+from simulations.simulator.facts import Abandoned, Fact, KeyAllocated, KeyReleased, KeyRequested, Refused
 from weaveipam.core.protocol.values import RingId
 
 Address = tuple[RingId, Range]
@@ -33,20 +33,20 @@ class PendingRequests:
     """The client requests that are still waiting for a response."""
 
     def __init__(self) -> None:
-        self._pending: dict[int, Asked] = {}
+        self._pending: dict[int, KeyRequested] = {}
 
-    def on_fact(self, fact: Fact) -> Asked | None:
+    def on_fact(self, fact: Fact) -> KeyRequested | None:
         """Processes a fact, and returns the request that it completes or abandons, if any."""
         match fact:
-            case Asked():
-                self._pending[fact.request] = fact
+            case KeyRequested():
+                self._pending[fact.request_id] = fact
             case KeyAllocated() | KeyReleased() | Refused() | Abandoned():
-                return self._pending.pop(fact.request, None)
+                return self._pending.pop(fact.request_id, None)
             case _:
                 pass
         return None
 
-    def __iter__(self) -> Iterator[Asked]:
+    def __iter__(self) -> Iterator[KeyRequested]:
         """Iterates over the pending requests, oldest first."""
         return iter(self._pending.values())
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from simulations.simulator.facts import Began, Fact, Observed
+from simulations.simulator.facts import Fact, Observed, RunStarted
 from simulations.simulator.pools import reported_pools
 from weaveipam.core.protocol.values import Pool, RingId
 from weaveipam.core.state.nesting import nest
@@ -64,7 +64,7 @@ class Bounded:
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
-            case Began():
+            case RunStarted():
                 self._pools = fact.pools
             case Observed(settled=True):
                 yield from self._check_rings(fact)
@@ -81,7 +81,7 @@ class Bounded:
             for _ in nesting.own_ranges(pool, addresses)
         )
         blocks = Counter(RingId(pool.network, block.family) for pool in pools for block in pool.per_node)
-        members = {view.life for view in observed.views.values()}
+        members = {view.identity for view in observed.views.values()}
         # An address that is in use cannot be transferred, so each one may need a run of its own.
         pinned = sum(sum(view.used.values()) + view.lent for view in observed.views.values())
         for machine, view in observed.views.items():

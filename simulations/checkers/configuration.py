@@ -22,19 +22,21 @@ class SameConfiguration:
 
     def __init__(self) -> None:
         self._electorate = Electorate()
-        self._served_stale = False
+        self._served_stale_state = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._first: dict[int, tuple[str, Configuration]] = {}
         """For each number of decisions, the first machine that reported it, and its configuration."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         self._electorate.on_fact(fact)
-        self._served_stale = self._served_stale or (isinstance(fact, RecordsLost) and fact.isolated)
+        self._served_stale_state = self._served_stale_state or (
+            isinstance(fact, RecordsLost) and fact.isolated
+        )
         if not isinstance(fact, Observed):
             return
         if fact.settled:
             yield from differences(fact.views)
-        elif not self._served_stale and not self._electorate.was_broken:
+        elif not self._served_stale_state and not self._electorate.ever_lost_quorum:
             for machine, reported in _configurations(fact.views):
                 # A view lists only removals of identities that had already ended when it was taken.
                 config = reported._replace(removed=())

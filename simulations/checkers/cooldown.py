@@ -23,16 +23,16 @@ from simulations.checkers.base import Address, PendingRequests, format_address, 
 from simulations.checkers.spans import Spans
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
-    Began,
-    Changed,
-    Changing,
     Fact,
     KeyAllocated,
     KeyReleased,
+    KeyRequested,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
     PowerLost,
     RecordsLost,
     Refused,
+    RunStarted,
 )
 from simulations.simulator.pools import domains_of, pools_at
 from weaveipam.core.protocol.values import Pool
@@ -49,9 +49,9 @@ daemon in need and then came back, which ends their cooldown.
 @dataclass(frozen=True, slots=True)
 class _Release:
     machine: str
-    asked: float
+    requested_at: float
     """When the release was requested, which is the earliest time at which it can have happened."""
-    taken: float
+    acknowledged_at: float
     """When the release was acknowledged, which is the latest time at which it can have happened."""
 
 
@@ -73,59 +73,59 @@ class Cooldown:
         """All releases in `_cooling`, oldest first."""
         self._first_request: dict[Holder, int] = {}
         """The number of each key's first request. A later request may return the existing allocation."""
-        self._changes: dict[int, Changing] = {}
+        self._changes: dict[int, PoolChangeRequested] = {}
         """The pending pool changes, by request number."""
         self._definitions: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request = self._pending.on_fact(fact)
         match fact:
-            case Asked(is_allocation=True):
-                self._first_request.setdefault((fact.machine, fact.key), fact.request)
-            case KeyReleased() if asked is not None:
-                release = _Release(asked.machine, asked.when, fact.when)
+            case KeyRequested(is_allocation=True):
+                self._first_request.setdefault((fact.machine, fact.key), fact.request_id)
+            case KeyReleased() if request is not None:
+                release = _Release(request.machine, request.when, fact.when)
                 for address in fact.addresses:
                     self._cooling.put(address, release)
                     self._releases.append((address, release))
-            case KeyAllocated() if asked is not None:
+            case KeyAllocated() if request is not None:
                 self._forget_cooled(fact.when)
-                yield from self._check_reuse(asked, fact)
-                self._forget_moved(asked.machine, fact.addresses)
+                yield from self._check_reuse(request, fact)
+                self._forget_moved(request.machine, fact.addresses)
             case PowerLost() | RecordsLost():
                 self._forget(lambda _address, release: release.machine == fact.machine)
-            case Began():
+            case RunStarted():
                 self._definitions = {pool.name: [pool] for pool in fact.pools}
-            case Changing():
-                self._changes[fact.request] = fact
-            case Changed() | Abandoned() if fact.request in self._changes:
-                self._apply_change(self._changes.pop(fact.request))
+            case PoolChangeRequested():
+                self._changes[fact.request_id] = fact
+            case PoolChangeConfirmed() | Abandoned() if fact.request_id in self._changes:
+                self._apply_change(self._changes.pop(fact.request_id))
             case Refused():
-                self._changes.pop(fact.request, None)
+                self._changes.pop(fact.request_id, None)
             case _:
                 pass
 
-    def _check_reuse(self, asked: Asked, given: KeyAllocated) -> Iterator[str]:
+    def _check_reuse(self, request: KeyRequested, response: KeyAllocated) -> Iterator[str]:
         """Reports an address that its daemon has allocated to a new key too soon after releasing it."""
-        is_repeat = self._first_request.get((asked.machine, asked.key)) != asked.request
-        if is_repeat or (given.free_before or 0) <= FREE_THRESHOLD:
+        is_repeat = self._first_request.get((request.machine, request.key)) != request.request_id
+        if is_repeat or (response.free_before or 0) <= FREE_THRESHOLD:
             return
-        for address in given.addresses:
+        for address in response.addresses:
             for release in self._cooling.overlapping(address):
-                elapsed_s = given.when - release.asked
-                is_same_machine = release.machine == asked.machine
+                elapsed_s = response.when - release.requested_at
+                is_same_machine = release.machine == request.machine
                 if (
                     is_same_machine
-                    and release.taken <= asked.when
+                    and release.acknowledged_at <= request.when
                     and elapsed_s < self._shortest_cooldown_s(address)
                 ):
                     yield (
-                        f"{format_address(address)} was allocated to {asked.key} at {asked.machine} "
-                        f"{elapsed_s:.3f} s after its release, although {given.free_before} addresses "
+                        f"{format_address(address)} was allocated to {request.key} at {request.machine} "
+                        f"{elapsed_s:.3f} s after its release, although {response.free_before} addresses "
                         "were free"
                     )
 
-    def _forget_moved(self, machine: str, given: Collection[Address]) -> None:
+    def _forget_moved(self, machine: str, addresses: Collection[Address]) -> None:
         """
         Forgets other machines' releases of the addresses that `machine` has just allocated.
 
@@ -133,19 +133,25 @@ class Cooldown:
         returns to its former owner.
         """
         if any(
-            release.machine != machine for address in given for release in self._cooling.overlapping(address)
+            release.machine != machine
+            for address in addresses
+            for release in self._cooling.overlapping(address)
         ):
-            self._forget(lambda address, release: release.machine != machine and overlaps([address], given))
+            self._forget(
+                lambda address, release: release.machine != machine and overlaps([address], addresses)
+            )
 
     def _shortest_cooldown_s(self, address: Address) -> float:
         """Returns the shortest cooldown of an address under any definition of its pool, in seconds."""
-        found = [
+        pools = [
             pool for definitions in self._definitions.values() for pool in pools_at(definitions, address)
         ]
-        if not self._cooldown_s or not found:
+        if not self._cooldown_s or not pools:
             return self._cooldown_s
-        own = (pool.cooldown_s for pool in found)
-        return min(self._cooldown_s if seconds is None else DRIFT_MARGIN * seconds for seconds in own)
+        pool_cooldowns = (pool.cooldown_s for pool in pools)
+        return min(
+            self._cooldown_s if seconds is None else DRIFT_MARGIN * seconds for seconds in pool_cooldowns
+        )
 
     def _forget_cooled(self, now: float) -> None:
         """
@@ -153,10 +159,10 @@ class Cooldown:
 
         The queue is in the order of the responses, so some releases are kept slightly longer than necessary.
         """
-        while self._releases and self._releases[0][1].taken + self._cooldown_s <= now:
+        while self._releases and self._releases[0][1].acknowledged_at + self._cooldown_s <= now:
             self._cooling.remove(*self._releases.popleft())
 
-    def _apply_change(self, change: Changing) -> None:
+    def _apply_change(self, change: PoolChangeRequested) -> None:
         """
         Records a pool change, and forgets the releases of the addresses that it removes from the pool.
 
@@ -175,7 +181,7 @@ class Cooldown:
             definitions.append(change.wanted)
 
     def _forget(self, matches: Callable[[Address, _Release], bool]) -> None:
-        gone = [release for release in self._releases if matches(*release)]
-        for address, release in gone:
+        forgotten = [release for release in self._releases if matches(*release)]
+        for address, release in forgotten:
             self._cooling.remove(address, release)
-        self._releases = deque(release for release in self._releases if release not in gone)
+        self._releases = deque(release for release in self._releases if release not in forgotten)

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Sequence
 from ring.address import Range, format_range, subtract
 from ring.invariants import violations
 from ring.ring import Peer, Run
-from simulations.simulator.facts import Began, Departed, Fact, Observed, RecordsLost, Removed
+from simulations.simulator.facts import Departed, Fact, Observed, RecordsLost, Removed, RunStarted
 from simulations.simulator.pools import domains_of, reported_pools
 from weaveipam.core.protocol.values import Pool, RingId
 
@@ -36,12 +36,12 @@ class Coverage:
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
-            case Began():
+            case RunStarted():
                 self._pools = fact.pools
             case Removed():
                 self._removed.update(fact.identities)
             case Departed():
-                self._departed.add(fact.life)
+                self._departed.add(fact.identity)
             case RecordsLost():
                 self._has_lost_disk = True
             case Observed(settled=True):
@@ -76,7 +76,7 @@ def _check_ring(
     """Checks each serving daemon's copy of one ring against `domain`, the addresses of the ring's pools."""
     serving = {name: view for name, view in observed.views.items() if view.serving}
     own = {
-        view.life: _ranges_by_owner(view.rings.get(ring, ())).get(view.life, [])
+        view.identity: _ranges_by_owner(view.rings.get(ring, ())).get(view.identity, [])
         for view in serving.values()  # daemons that are down or removed cannot be queried
     }
     checked: list[tuple[Run, ...]] = []

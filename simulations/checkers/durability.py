@@ -44,7 +44,7 @@ class Durability:
                 self._has_lost_disk = True
             case Observed(settled=True) if not self._has_lost_disk and not fact.gone:
                 for machine, key in self._awaiting_move:
-                    if self._acknowledged.held((machine, key)) is not None:
+                    if self._acknowledged.guarantee((machine, key)) is not None:
                         yield f"{machine} has left, and no other daemon has the allocation of {key}"
             case _:
                 pass
@@ -52,21 +52,21 @@ class Durability:
             not isinstance(fact, KeyReleased)
             or tracked is None
             or tracked.may_be_outdated
-            or tracked.held is None
+            or tracked.guarantee is None
         ):
             return
-        for address in tracked.held.addresses:
+        for address in tracked.guarantee.addresses:
             if address not in fact.addresses:
                 yield (
-                    f"{tracked.asked.machine} had allocated {format_address(address)} to "
-                    f"{tracked.asked.key}, but had no record of it when it was released"
+                    f"{tracked.request.machine} had allocated {format_address(address)} to "
+                    f"{tracked.request.key}, but had no record of it when it was released"
                 )
 
     def _check_departure(self, departed: Departed) -> Iterator[str]:
         """Reports pod addresses at a daemon that has left, and notes its durable keys, which must move."""
         for holder in self._acknowledged.holders(departed.machine):
-            held = self._acknowledged.held(holder)
-            if held is not None and held.durable:
+            guarantee = self._acknowledged.guarantee(holder)
+            if guarantee is not None and guarantee.durable:
                 self._awaiting_move.append(holder)
             else:
                 yield f"{departed.machine} has left while {holder[1]} held an address there"

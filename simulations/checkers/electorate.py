@@ -16,7 +16,7 @@ from collections.abc import Collection
 from ring.ring import Peer
 from simulations.simulator.facts import (
     Departed,
-    Elected,
+    ElectorsReport,
     Fact,
     Observed,
     PowerLost,
@@ -36,15 +36,15 @@ class Electorate:
 
     def __init__(self) -> None:
         self.lost: set[Peer] = set()
-        self.is_broken = False
+        self.has_no_quorum = False
         """Whether a quorum of the current electors is lost, possibly with data that no other member has."""
-        self.was_broken = False
-        """Whether `is_broken` was ever true."""
+        self.ever_lost_quorum = False
+        """Whether `has_no_quorum` was ever true."""
         self._lost_at_replication: int | None = None
         """The size of `lost` when all data was last known to be replicated, or None if it never was."""
         self._identities: dict[str, Peer] = {}
         """The latest identity of each machine."""
-        self._known: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}
+        self._last_decisions: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}
         """For each identity, the number of its last decision and the electors after that decision."""
 
     @property
@@ -55,30 +55,37 @@ class Electorate:
     def on_fact(self, fact: Fact) -> None:
         """Updates the electors and the lost identities from a fact."""
         match fact:
-            case Elected():
-                self._identities[fact.machine] = fact.life
-                self._known[fact.life] = fact.decisions, fact.electors
+            case ElectorsReport():
+                self._identities[fact.machine] = fact.identity
+                self._last_decisions[fact.identity] = fact.decisions, fact.electors
             case Observed():
                 if fact.replicated:
                     self._lost_at_replication = len(self.lost)
                 for machine, view in fact.views.items():
                     if view.configuration is not None:
-                        self._identities[machine] = view.life
-                        self._known[view.life] = view.configuration.decisions, view.configuration.electors
+                        self._identities[machine] = view.identity
+                        self._last_decisions[view.identity] = (
+                            view.configuration.decisions,
+                            view.configuration.electors,
+                        )
             case RecordsLost() | PowerLost(permanently=True, lost=True) if fact.machine in self._identities:
                 self.lost.add(self._identities[fact.machine])
             case RemovalRequested():
                 self.lost.update(fact.identities)
             case Departed():
-                self.lost.add(fact.life)
+                self.lost.add(fact.identity)
             case _:
                 return
         # The last decision may be known only to lost members. The others then continue from an earlier one,
         # so check the electors of both decisions.
-        surviving = (known for life, known in self._known.items() if life not in self.lost)
-        latest = (max(known, default=(0, ()))[1] for known in (self._known.values(), surviving))
-        self.is_broken = any(map(self._is_quorum_lost, latest))
-        self.was_broken = self.was_broken or self.is_broken
+        surviving = (
+            decision for identity, decision in self._last_decisions.items() if identity not in self.lost
+        )
+        latest = (
+            max(decision, default=(0, ()))[1] for decision in (self._last_decisions.values(), surviving)
+        )
+        self.has_no_quorum = any(map(self._is_quorum_lost, latest))
+        self.ever_lost_quorum = self.ever_lost_quorum or self.has_no_quorum
 
     def _is_quorum_lost(self, electors: Collection[Peer]) -> bool:
         """Returns whether the lost electors form a quorum: a majority, or the half with the first elector."""

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.simulator.facts import Changing, Fact, Observed, RecordsLost
+from simulations.simulator.facts import Fact, Observed, PoolChangeRequested, RecordsLost
 
 
 class Fenced:
@@ -40,7 +40,7 @@ class Fenced:
         if isinstance(fact, RecordsLost):
             self._has_lost_disk = True
             self._restored = self._restored or fact.older
-        self._has_pool_changes = self._has_pool_changes or isinstance(fact, Changing)
+        self._has_pool_changes = self._has_pool_changes or isinstance(fact, PoolChangeRequested)
         if not isinstance(fact, Observed) or not fact.settled:
             return
         change_may_wait = self._has_pool_changes and bool(fact.gone or self._has_lost_disk)

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged, TrackedRequest
 from simulations.checkers.base import CLIENT_ERRORS, format_address
-from simulations.simulator.facts import Changing, Fact, KeyAllocated, Refused
+from simulations.simulator.facts import Fact, KeyAllocated, PoolChangeRequested, Refused
 from weaveipam.core.protocol.requests.allocation import Allocate
 
 TRANSIENT_REFUSALS = frozenset({"not-ready", "overloaded"})
@@ -35,53 +35,57 @@ class Idempotence:
         """Whether any pool change was requested."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        self._has_pool_changes = self._has_pool_changes or isinstance(fact, Changing)
+        self._has_pool_changes = self._has_pool_changes or isinstance(fact, PoolChangeRequested)
         tracked = self._acknowledged.on_fact(fact)
         if tracked is None:
             return
         match fact:
             case KeyAllocated() if not tracked.may_be_outdated:
-                if tracked.asked.body is not None:
-                    self._last_requests[tracked.asked.key] = tracked.asked.body
+                if tracked.request.body is not None:
+                    self._last_requests[tracked.request.key] = tracked.request.body
                 yield from _check_same_addresses(tracked, fact)
             case Refused() if fact.reason not in TRANSIENT_REFUSALS:
-                asked = tracked.asked
-                same = asked.body is not None and self._last_requests.get(asked.key) == asked.body
-                yield from _check_refusal(tracked, fact, same=same and not self._has_pool_changes)
+                request = tracked.request
+                has_succeeded = (
+                    request.body is not None and self._last_requests.get(request.key) == request.body
+                )
+                yield from _check_refusal(
+                    tracked, fact, has_succeeded=has_succeeded and not self._has_pool_changes
+                )
             case _:
                 pass
 
 
-def _check_same_addresses(tracked: TrackedRequest, given: KeyAllocated) -> Iterator[str]:
-    if tracked.held is not None and tracked.held.addresses != given.addresses:
-        second = ", ".join(map(format_address, given.addresses))
-        first = ", ".join(map(format_address, tracked.held.addresses))
-        asked = tracked.asked
+def _check_same_addresses(tracked: TrackedRequest, response: KeyAllocated) -> Iterator[str]:
+    if tracked.guarantee is not None and tracked.guarantee.addresses != response.addresses:
+        second = ", ".join(map(format_address, response.addresses))
+        first = ", ".join(map(format_address, tracked.guarantee.addresses))
+        request = tracked.request
         yield (
-            f"{asked.machine} allocated {first} to {asked.key}, but returned {second} when the request was "
-            "repeated"
+            f"{request.machine} allocated {first} to {request.key}, but returned {second} when the "
+            "request was repeated"
         )
 
 
-def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> Iterator[str]:
+def _check_refusal(tracked: TrackedRequest, refused: Refused, *, has_succeeded: bool) -> Iterator[str]:
     """
     Reports a rejected release, or a rejected request for a key that already has an allocation.
 
-    `same` means that an identical request has succeeded before, so the client cannot be at fault.
+    `has_succeeded` means that an identical request has succeeded before, so the client cannot be at fault.
     """
-    asked, held = tracked.asked, tracked.held
-    if refused.reason == NOT_OWNER and (asked.durable or not asked.is_allocation):
+    request, guarantee = tracked.request, tracked.guarantee
+    if refused.reason == NOT_OWNER and (request.durable or not request.is_allocation):
         return
-    if not asked.is_allocation:
-        yield f"{asked.machine} rejected the release of {asked.key}: {refused.detail}"
+    if not request.is_allocation:
+        yield f"{request.machine} rejected the release of {request.key}: {refused.detail}"
     elif (
-        held is not None
-        and held.since <= asked.when
+        guarantee is not None
+        and guarantee.since <= request.when
         and not tracked.may_be_outdated
-        and (same or refused.reason not in CLIENT_ERRORS)
+        and (has_succeeded or refused.reason not in CLIENT_ERRORS)
     ):
-        has = ", ".join(map(format_address, held.addresses))
+        addresses = ", ".join(map(format_address, guarantee.addresses))
         yield (
-            f"{asked.machine} allocated {has} to {asked.key}, but rejected the repeated request: "
+            f"{request.machine} allocated {addresses} to {request.key}, but rejected the repeated request: "
             f"{refused.detail}"
         )

@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Address, format_address, overlaps
 from simulations.simulator.facts import (
-    Down,
+    DaemonExited,
     Fact,
     KeyAllocated,
-    NameAsked,
+    NameRequested,
     NameResult,
     PowerLost,
     RecordsLost,
@@ -32,10 +32,10 @@ from simulations.simulator.facts import (
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
+class _Guarantee:
     """An acknowledged allocation of a cluster-wide key or a shared address."""
 
-    asked: NameAsked
+    request: NameRequested
     addresses: tuple[Address, ...]
     since: float
 
@@ -48,14 +48,14 @@ class Keys:
     def __init__(self) -> None:
         self._ordinary = Acknowledged()
         """The allocations of ordinary keys."""
-        self._pending: dict[int, NameAsked] = {}
+        self._pending: dict[int, NameRequested] = {}
         self._outdated: set[int] = set()
         """The numbers of the pending requests whose responses may be outdated."""
-        self._held: dict[str | None, _Held] = {}
+        self._guarantees: dict[str | None, _Guarantee] = {}
         """The allocation that each key is guaranteed to hold."""
         self._released_remotely: set[str | None] = set()
         """The keys whose release was forwarded to all members."""
-        self._unsure: set[str | None] = set()
+        self._unguaranteed: set[str | None] = set()
         """
         The keys without any guarantee, because a delayed duplicate of their release may still arrive.
 
@@ -65,75 +65,79 @@ class Keys:
     def on_fact(self, fact: Fact) -> Iterator[str]:
         tracked = self._ordinary.on_fact(fact)
         match fact:
-            case NameAsked():
+            case NameRequested():
                 self._start_request(fact)
             case NameResult():
-                yield from self._check_response(self._pending.pop(fact.request), fact)
+                yield from self._check_response(self._pending.pop(fact.request_id), fact)
             case KeyAllocated() if tracked is not None:
-                for held in self._held.values():
-                    if overlaps(held.addresses, self._ordinary.addresses(tracked.holder)):
+                for guarantee in self._guarantees.values():
+                    if overlaps(guarantee.addresses, self._ordinary.addresses(tracked.holder)):
                         yield (
-                            f"{_describe(held)}, but {tracked.asked.machine} allocated it to "
-                            f"{tracked.asked.key}"
+                            f"{_describe(guarantee)}, but {tracked.request.machine} allocated it to "
+                            f"{tracked.request.key}"
                         )
             case RecordsLost() | RemovalRequested() | Removed() | PowerLost(permanently=True):
                 self._invalidate(lambda _asked: True)
             case PowerLost():  # containers do not outlive their host
-                self._invalidate(lambda asked: asked.machine == fact.machine and _is_container(asked))
-            case Down():
-                self._unsure |= self._released_remotely
-                self._invalidate(lambda asked: asked.key in self._unsure)
+                self._invalidate(lambda request: request.machine == fact.machine and _is_container(request))
+            case DaemonExited():
+                self._unguaranteed |= self._released_remotely
+                self._invalidate(lambda request: request.key in self._unguaranteed)
             case _:
                 pass
 
-    def _start_request(self, asked: NameAsked) -> None:
+    def _start_request(self, request: NameRequested) -> None:
         """Records a request. A release ends the key's guarantee, even for requests that are still pending."""
-        if asked.body is None:
-            self._invalidate(lambda other: other.name == asked.name and asked.key in {None, other.key})
-        elif asked.key in self._unsure or any(
-            other.body is None and other.key == asked.key for other in self._pending.values()
+        if request.body is None:
+            self._invalidate(lambda other: other.name == request.name and request.key in {None, other.key})
+        elif request.key in self._unguaranteed or any(
+            other.body is None and other.key == request.key for other in self._pending.values()
         ):
-            self._outdated.add(asked.request)
-        if asked.remote:
-            self._released_remotely.add(asked.key)
-        if asked.request:
-            self._pending[asked.request] = asked
+            self._outdated.add(request.request_id)
+        if request.remote:
+            self._released_remotely.add(request.key)
+        if request.request_id:
+            self._pending[request.request_id] = request
 
-    def _invalidate(self, matches: Callable[[NameAsked], bool]) -> None:
+    def _invalidate(self, matches: Callable[[NameRequested], bool]) -> None:
         """Drops the guarantees of all matching requests, and marks their pending responses as outdated."""
-        self._held = {key: held for key, held in self._held.items() if not matches(held.asked)}
-        self._outdated.update(number for number, asked in self._pending.items() if matches(asked))
+        self._guarantees = {
+            key: guarantee for key, guarantee in self._guarantees.items() if not matches(guarantee.request)
+        }
+        self._outdated.update(number for number, request in self._pending.items() if matches(request))
 
-    def _check_response(self, asked: NameAsked, response: NameResult) -> Iterator[str]:
-        """
-        Reports a response that contradicts an existing guarantee, and records the guarantee that it gives.
-        """
-        is_outdated = asked.request in self._outdated
-        self._outdated.discard(asked.request)
-        if asked.body is None or not response.addresses:
+    def _check_response(self, request: NameRequested, response: NameResult) -> Iterator[str]:
+        """Reports a response that contradicts an existing guarantee, and records the new guarantee."""
+        is_outdated = request.request_id in self._outdated
+        self._outdated.discard(request.request_id)
+        if request.body is None or not response.addresses:
             return
-        new = _Held(asked, response.addresses, response.when)
-        if asked.body.durable and not response.durable:
+        new = _Guarantee(request, response.addresses, response.when)
+        if request.body.durable and not response.durable:
             yield f"{_describe(new)}, but not as a durable allocation, which the client requested"
         # An outdated response is wrong only if the other key held the address throughout the request.
-        since = asked.when if is_outdated else response.when
-        for held in (held for held in self._held.values() if held.since <= since):
-            if held.asked.name != asked.name and overlaps(held.addresses, new.addresses):
-                yield f"{_describe(new)}, but {_describe(held)}"
-            elif held.asked.name == asked.name and held.addresses != new.addresses and not is_outdated:
-                yield f"{_describe(new)}, but {_describe(held)} before"
+        since = request.when if is_outdated else response.when
+        for guarantee in (guarantee for guarantee in self._guarantees.values() if guarantee.since <= since):
+            if guarantee.request.name != request.name and overlaps(guarantee.addresses, new.addresses):
+                yield f"{_describe(new)}, but {_describe(guarantee)}"
+            elif (
+                guarantee.request.name == request.name
+                and guarantee.addresses != new.addresses
+                and not is_outdated
+            ):
+                yield f"{_describe(new)}, but {_describe(guarantee)} before"
         for machine, key in self._ordinary.all_holders():
-            other = self._ordinary.held((machine, key))
+            other = self._ordinary.guarantee((machine, key))
             if other is not None and other.since <= since and overlaps(other.addresses, new.addresses):
                 yield f"{_describe(new)}, but {key} at {machine} has it"
         if not is_outdated:
-            self._held.setdefault(asked.key, new)
+            self._guarantees.setdefault(request.key, new)
 
 
-def _is_container(asked: NameAsked) -> bool:
-    return asked.body is not None and asked.body.shared
+def _is_container(request: NameRequested) -> bool:
+    return request.body is not None and request.body.shared
 
 
-def _describe(held: _Held) -> str:
-    addresses = ", ".join(map(format_address, held.addresses))
-    return f"{held.asked.machine} told {held.asked.key} that it has {addresses}"
+def _describe(guarantee: _Guarantee) -> str:
+    addresses = ", ".join(map(format_address, guarantee.addresses))
+    return f"{guarantee.request.machine} told {guarantee.request.key} that it has {addresses}"

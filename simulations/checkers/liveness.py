@@ -40,7 +40,7 @@ class Liveness:
         """Whether a daemon or its disk was lost. Requests for its sticky names fail until it is removed."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request = self._pending.on_fact(fact)
         match fact:
             case Observed():
                 yield from self._check_overdue(fact)
@@ -49,25 +49,30 @@ class Liveness:
                     self._settled_at = min(self._settled_at, fact.when)
             case RecordsLost():
                 self._has_absent_owners = True
-            case Refused() if asked is not None and asked.when >= self._settled_at:
-                is_named = asked.body is not None and asked.body.sticky
+            case Refused() if request is not None and request.when >= self._settled_at:
+                is_named = request.body is not None and request.body.sticky
                 owner_may_be_down = self._has_absent_owners and is_named and fact.reason == "not-ready"
                 if fact.reason not in VALID_REFUSALS and not owner_may_be_down:
                     yield (
-                        f"the cluster has converged, but {asked.machine} rejected {asked.key}: {fact.detail}"
+                        f"the cluster has converged, but {request.machine} rejected {request.key}: "
+                        f"{fact.detail}"
                     )
             case _:
                 pass
 
     def _check_overdue(self, observed: Observed) -> Iterator[str]:
         self._paused_at.update(dict.fromkeys(observed.paused, observed.when))
-        for asked in self._pending:
-            if asked.when + RESPONSE_S >= observed.when:
+        for request in self._pending:
+            if request.when + RESPONSE_S >= observed.when:
                 break  # all later requests are in time as well
-            if self._paused_at.get(asked.machine, -math.inf) + RESPONSE_S >= observed.when:
+            if self._paused_at.get(request.machine, -math.inf) + RESPONSE_S >= observed.when:
                 continue
-            view = observed.views.get(asked.machine)
-            if asked.request not in self._overdue and view is not None and view.life == asked.life:
-                self._overdue.add(asked.request)
-                waited_s = observed.when - asked.when
-                yield f"{asked.machine} has not responded to {asked.key} for {waited_s:.1f} s"
+            view = observed.views.get(request.machine)
+            if (
+                request.request_id not in self._overdue
+                and view is not None
+                and view.identity == request.identity
+            ):
+                self._overdue.add(request.request_id)
+                waited_s = observed.when - request.when
+                yield f"{request.machine} has not responded to {request.key} for {waited_s:.1f} s"

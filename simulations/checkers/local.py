@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from ring.ring import Peer
 from simulations.checkers.base import CLIENT_ERRORS, PendingRequests
-from simulations.simulator.facts import Asked, Fact, KeyAllocated, Owns, Refused
+from simulations.simulator.facts import Fact, KeyAllocated, KeyRequested, OwnershipReport, Refused
 
 
 class Local:
@@ -26,20 +26,22 @@ class Local:
         """The first identity that was seen on each machine."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        if isinstance(fact, Asked | Owns):
-            self._first_identities.setdefault(fact.machine, fact.life)
-        asked = self._pending.on_fact(fact)
-        if asked is None or (asked.durable and asked.life != self._first_identities[asked.machine]):
+        if isinstance(fact, KeyRequested | OwnershipReport):
+            self._first_identities.setdefault(fact.machine, fact.identity)
+        request = self._pending.on_fact(fact)
+        if request is None or (
+            request.durable and request.identity != self._first_identities[request.machine]
+        ):
             return
         match fact:
             case KeyAllocated() if fact.free_before and not fact.immediate:
                 yield (
-                    f"{asked.machine} had {fact.free_before} free addresses, but {asked.key} had to wait "
-                    f"{fact.when - asked.when:.3f} s for other daemons"
+                    f"{request.machine} had {fact.free_before} free addresses, but {request.key} had to wait "
+                    f"{fact.when - request.when:.3f} s for other daemons"
                 )
-            case Refused() if asked.is_allocation and fact.free_before and fact.reason not in CLIENT_ERRORS:
+            case Refused() if request.is_allocation and fact.free_before and fact.reason not in CLIENT_ERRORS:
                 yield (
-                    f"{asked.machine} had {fact.free_before} free addresses, but rejected {asked.key}: "
+                    f"{request.machine} had {fact.free_before} free addresses, but rejected {request.key}: "
                     f"{fact.reason}, {fact.detail}"
                 )
             case _:

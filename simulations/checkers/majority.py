@@ -15,13 +15,13 @@ from collections.abc import Iterator
 
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
-    Changed,
-    Changing,
-    Connected,
     Fact,
     KeyAllocated,
+    KeyRequested,
     Observed,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
+    QuorumConnected,
     Refused,
 )
 from weaveipam.core.state.sticky_names import sticky_name_of
@@ -41,54 +41,61 @@ class Majority:
         self._is_connected = False
         self._earlier_names: set[str] = set()
         """The sticky names that were requested outside a period with a connected quorum."""
-        self._pending: dict[int, Asked | Changing] = {}
+        self._pending: dict[int, KeyRequested | PoolChangeRequested] = {}
         """The pending requests that must succeed in time, by request number."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
-            case Connected():
+            case QuorumConnected():
                 yield from self._check_overdue(fact.when)
-                self._is_connected = fact.holds
+                self._is_connected = fact.begins
                 self._pending.clear()
             case Observed():
                 yield from self._check_overdue(fact.when)
-            case Asked(is_allocation=True):
+            case KeyRequested(is_allocation=True):
                 self._start_request(fact)
-            case Asked():  # a release cancels the pending requests of its key
+            case KeyRequested():  # a release cancels the pending requests of its key
                 self._pending = {
                     number: other
                     for number, other in self._pending.items()
-                    if isinstance(other, Changing) or other.key != fact.key
+                    if isinstance(other, PoolChangeRequested) or other.key != fact.key
                 }
-            case Changing(only_adds=True) if self._is_connected:
-                self._pending[fact.request] = fact
-            case KeyAllocated() | Changed() | Refused() | Abandoned() if fact.request in self._pending:
-                yield from _check_response(self._pending.pop(fact.request), fact)
+            case PoolChangeRequested(only_adds=True) if self._is_connected:
+                self._pending[fact.request_id] = fact
+            case KeyAllocated() | PoolChangeConfirmed() | Refused() | Abandoned() if (
+                fact.request_id in self._pending
+            ):
+                yield from _check_response(self._pending.pop(fact.request_id), fact)
             case _:
                 pass
 
-    def _start_request(self, asked: Asked) -> None:
-        name = sticky_name_of(asked.body) if asked.body is not None and asked.body.sticky else ""
+    def _start_request(self, request: KeyRequested) -> None:
+        name = sticky_name_of(request.body) if request.body is not None and request.body.sticky else ""
         if not self._is_connected and name:
             self._earlier_names.add(name)
         if self._is_connected and name not in self._earlier_names:
-            self._pending[asked.request] = asked
+            self._pending[request.request_id] = request
 
     def _check_overdue(self, now: float) -> Iterator[str]:
-        for asked in [asked for asked in self._pending.values() if asked.when + PROMPT_S < now]:
-            del self._pending[asked.request]
-            yield f"{_describe(asked)} has no response after {now - asked.when:.1f} s"
+        for request in [request for request in self._pending.values() if request.when + PROMPT_S < now]:
+            del self._pending[request.request_id]
+            yield f"{_describe(request)} has no response after {now - request.when:.1f} s"
 
 
 def _check_response(
-    asked: Asked | Changing, response: KeyAllocated | Changed | Refused | Abandoned
+    request: KeyRequested | PoolChangeRequested,
+    response: KeyAllocated | PoolChangeConfirmed | Refused | Abandoned,
 ) -> Iterator[str]:
     if isinstance(response, Refused):
-        yield f"{_describe(asked)} was rejected: {response.reason}, {response.detail}"
-    elif asked.when + PROMPT_S < response.when:
-        yield f"{_describe(asked)} took {response.when - asked.when:.1f} s"
+        yield f"{_describe(request)} was rejected: {response.reason}, {response.detail}"
+    elif request.when + PROMPT_S < response.when:
+        yield f"{_describe(request)} took {response.when - request.when:.1f} s"
 
 
-def _describe(asked: Asked | Changing) -> str:
-    subject = f"pool {asked.name}" if isinstance(asked, Changing) else f"{asked.key} at {asked.machine}"
+def _describe(request: KeyRequested | PoolChangeRequested) -> str:
+    subject = (
+        f"pool {request.name}"
+        if isinstance(request, PoolChangeRequested)
+        else f"{request.key} at {request.machine}"
+    )
     return f"a quorum is connected, but the request for {subject}"

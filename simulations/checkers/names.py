@@ -24,7 +24,15 @@ from ring.address import Family, meeting
 from ring.ring import Peer
 from simulations.checkers.base import Address, PendingRequests, format_address, overlaps
 from simulations.checkers.electorate import Electorate
-from simulations.simulator.facts import Asked, Fact, KeyAllocated, KeyReleased, Observed, Owns, RecordsLost
+from simulations.simulator.facts import (
+    Fact,
+    KeyAllocated,
+    KeyReleased,
+    KeyRequested,
+    Observed,
+    OwnershipReport,
+    RecordsLost,
+)
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.sticky_names import name_address, sticky_name_of
@@ -63,20 +71,20 @@ class Names:
         self._names: dict[_Key, _Name] = {}
         self._overlapping: set[int] = set()
         """The numbers of allocation and release requests that overlapped for the same name."""
-        self._served_stale = False
+        self._served_stale_state = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request = self._pending.on_fact(fact)
         self._electorate.on_fact(fact)
         match fact:
-            case Asked() if _name_of(fact):
+            case KeyRequested() if _name_of(fact):
                 self._start_request(fact)
-            case KeyAllocated() if asked is not None:
-                yield from self._check_allocation(asked, fact)
-            case KeyReleased() if asked is not None and _name_of(asked) and fact.addresses:
-                yield from self._check_release(asked, fact)
-            case Owns():
+            case KeyAllocated() if request is not None:
+                yield from self._check_allocation(request, fact)
+            case KeyReleased() if request is not None and _name_of(request) and fact.addresses:
+                yield from self._check_release(request, fact)
+            case OwnershipReport():
                 self._note_holder(fact)
             case Observed(replicated=True):
                 for name in self._names.values():
@@ -88,16 +96,16 @@ class Names:
                         f"the name {key[1]} was released, but {machine} has it again" for key in revived
                     )
             case RecordsLost(isolated=True):
-                self._served_stale = True
+                self._served_stale_state = True
             case _:
                 pass
         self._exempt()
 
     def _exempt(self) -> None:
         """Stops tracking the names that may legitimately have been lost."""
-        if self._served_stale:
+        if self._served_stale_state:
             self._names.clear()
-        elif self._electorate.is_broken:
+        elif self._electorate.has_no_quorum:
             self._exempt_names_of(self._electorate.lost)
 
     def _exempt_names_of(self, lost: set[Peer]) -> None:
@@ -109,7 +117,7 @@ class Names:
             if lost.isdisjoint(name.holders) or (is_one_loss and name.is_replicated)
         }
 
-    def _note_holder(self, owns: Owns) -> None:
+    def _note_holder(self, owns: OwnershipReport) -> None:
         """
         Adds a daemon to the holders of each name whose *name address* it owns.
 
@@ -119,56 +127,64 @@ class Names:
         """
         for (network, text), name in self._names.items():
             if meeting(owns.ranges.get(RingId(network, Family.V6), ()), name_address(text)):
-                name.holders.add(owns.life)
+                name.holders.add(owns.identity)
 
-    def _start_request(self, asked: Asked) -> None:
-        key = _key_of(asked)
+    def _start_request(self, request: KeyRequested) -> None:
+        key = _key_of(request)
         name = self._names.setdefault(key, _Name())
-        name.holders.add(asked.life)
-        if asked.is_allocation:
+        name.holders.add(request.identity)
+        if request.is_allocation:
             name.is_released = False
         else:
             name.addresses, name.is_replicated = (), False
         for other in self._pending:
-            if other.is_allocation != asked.is_allocation and _key_of(other) == key:
-                self._overlapping.update((other.request, asked.request))
+            if other.is_allocation != request.is_allocation and _key_of(other) == key:
+                self._overlapping.update((other.request_id, request.request_id))
 
-    def _check_allocation(self, asked: Asked, response: KeyAllocated) -> Iterator[str]:
-        key, given = _key_of(asked), response.addresses
+    def _check_allocation(self, request: KeyRequested, response: KeyAllocated) -> Iterator[str]:
+        key, addresses = _key_of(request), response.addresses
         for other, name in self._names.items():
-            if other != key and overlaps(name.addresses, given):
+            if other != key and overlaps(name.addresses, addresses):
                 name.addresses = ()
                 yield (
-                    f"{asked.machine} allocated {_format(given)}, which belongs to the name {other[1]}, to "
-                    f"{asked.key}"
+                    f"{request.machine} allocated {_format(addresses)}, which belongs to the name "
+                    f"{other[1]}, to {request.key}"
                 )
-        if not _name_of(asked) or asked.request in self._overlapping:
+        if not _name_of(request) or request.request_id in self._overlapping:
             return
         name = self._names.setdefault(key, _Name())
-        previous, name.addresses = name.addresses, given
-        name.holders = {asked.life, *(other.life for other in self._pending if _key_of(other) == key)}
-        if previous and previous != given:
-            new, old = _format(given), _format(previous)
-            yield f"{asked.machine} allocated {new} to {asked.key} under the name {key[1]}, which had {old}"
+        previous, name.addresses = name.addresses, addresses
+        name.holders = {
+            request.identity,
+            *(other.identity for other in self._pending if _key_of(other) == key),
+        }
+        if previous and previous != addresses:
+            new, old = _format(addresses), _format(previous)
+            yield (
+                f"{request.machine} allocated {new} to {request.key} under the name {key[1]}, which had {old}"
+            )
 
-    def _check_release(self, asked: Asked, response: KeyReleased) -> Iterator[str]:
-        name, text = self._names.setdefault(_key_of(asked), _Name(holders={asked.life})), _name_of(asked)
+    def _check_release(self, request: KeyRequested, response: KeyReleased) -> Iterator[str]:
+        name, text = (
+            self._names.setdefault(_key_of(request), _Name(holders={request.identity})),
+            _name_of(request),
+        )
         if name.is_released:
             yield (
-                f"the name {text} was released, but {asked.machine} has {_format(response.addresses)} again"
+                f"the name {text} was released, but {request.machine} has {_format(response.addresses)} again"
             )
-        name.is_released = asked.request not in self._overlapping
+        name.is_released = request.request_id not in self._overlapping
 
 
-def _key_of(asked: Asked) -> _Key:
-    return asked.network if asked.body is None else asked.body.network, _name_of(asked)
+def _key_of(request: KeyRequested) -> _Key:
+    return request.network if request.body is None else request.body.network, _name_of(request)
 
 
-def _name_of(asked: Asked) -> str:
+def _name_of(request: KeyRequested) -> str:
     """Returns the sticky name that a request allocates or releases, or an empty string if it has none."""
-    if asked.is_allocation:
-        return sticky_name_of(asked.body) if asked.body is not None and asked.body.sticky else ""
-    return asked.key.removeprefix(IDLE_NAME_PREFIX) if asked.key.startswith(IDLE_NAME_PREFIX) else ""
+    if request.is_allocation:
+        return sticky_name_of(request.body) if request.body is not None and request.body.sticky else ""
+    return request.key.removeprefix(IDLE_NAME_PREFIX) if request.key.startswith(IDLE_NAME_PREFIX) else ""
 
 
 def _format(addresses: tuple[Address, ...]) -> str:

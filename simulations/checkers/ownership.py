@@ -25,15 +25,15 @@ from ring.address import Range, subtract
 from ring.ring import Peer
 from simulations.checkers.base import format_address
 from simulations.simulator.facts import (
-    Began,
-    Changing,
-    Down,
+    DaemonExited,
     Fact,
     Observed,
-    Owns,
+    OwnershipReport,
+    PoolChangeRequested,
     RecordsLost,
     Refused,
     RemovalRequested,
+    RunStarted,
     View,
 )
 from simulations.simulator.pools import domains_of
@@ -58,11 +58,11 @@ class Ownership:
     name = "ownership"
 
     def __init__(self) -> None:
-        self._reports: dict[str, Owns] = {}
+        self._reports: dict[str, OwnershipReport] = {}
         """The latest ownership report of each running daemon, by machine name."""
         self._being_removed: set[Peer] = set()
         """The identities whose removal an operator has requested."""
-        self._served_stale = False
+        self._served_stale_state = False
         """Whether a restored daemon may still claim ranges that it owned in the past."""
         self._pools: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
@@ -71,30 +71,34 @@ class Ownership:
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
-            case Began():
+            case RunStarted():
                 self._pools = {pool.name: [pool] for pool in fact.pools}
-            case Changing():
+            case PoolChangeRequested():
                 self._record_change(fact)
             case Refused():
-                self._vacated.pop(fact.request, None)
+                self._vacated.pop(fact.request_id, None)
             case RecordsLost():
-                self._served_stale = self._served_stale or fact.isolated
+                self._served_stale_state = self._served_stale_state or fact.isolated
             case RemovalRequested():
                 self._being_removed.update(fact.identities)
                 self._reports = {
-                    name: owns for name, owns in self._reports.items() if owns.life not in fact.identities
+                    name: report
+                    for name, report in self._reports.items()
+                    if report.identity not in fact.identities
                 }
-            case Owns() if fact.life not in self._being_removed:
+            case OwnershipReport() if fact.identity not in self._being_removed:
                 self._reports[fact.machine] = fact
-                if not self._served_stale:
+                if not self._served_stale_state:
                     yield from self._check_overlaps(
-                        claim for owns in self._reports.values() for claim in _claims_in_report(owns)
+                        claim for report in self._reports.values() for claim in _claims_in_report(report)
                     )
-            case Down():
+            case DaemonExited():
                 self._reports.pop(fact.machine, None)
-            case Observed() if fact.settled or not self._served_stale:
+            case Observed() if fact.settled or not self._served_stale_state:
                 views = [
-                    (name, view) for name, view in fact.views.items() if view.life not in self._being_removed
+                    (name, view)
+                    for name, view in fact.views.items()
+                    if view.identity not in self._being_removed
                 ]
                 claims = (
                     claim for name, view in views if view.serving for claim in _claims_in_view(name, view)
@@ -103,13 +107,17 @@ class Ownership:
             case _:
                 pass
 
-    def _record_change(self, change: Changing) -> None:
-        before, wanted = self._pools.setdefault(change.name, []), [change.wanted] if change.wanted else []
-        kept = domains_of(wanted)
-        self._vacated[change.request] = {
-            ring: subtract(ranges, kept.get(ring, ())) for ring, ranges in domains_of(before).items()
+    def _record_change(self, change: PoolChangeRequested) -> None:
+        definitions, new_definitions = (
+            self._pools.setdefault(change.name, []),
+            [change.wanted] if change.wanted else [],
+        )
+        remaining = domains_of(new_definitions)
+        self._vacated[change.request_id] = {
+            ring: subtract(ranges, remaining.get(ring, ()))
+            for ring, ranges in domains_of(definitions).items()
         }
-        before += wanted
+        definitions += new_definitions
 
     def _check_overlaps(self, claims: Iterable[_Claim], *, settled: bool = False) -> Iterator[str]:
         """Yields a message for each overlap between claims. The claims of one daemon never overlap."""
@@ -140,14 +148,16 @@ def _overrules(claim: _Claim, other: _Claim) -> bool:
     return claim.generation > other.decisions
 
 
-def _claims_in_report(owns: Owns) -> Iterator[_Claim]:
-    for ring, ranges in owns.ranges.items():
+def _claims_in_report(report: OwnershipReport) -> Iterator[_Claim]:
+    for ring, ranges in report.ranges.items():
         for part in ranges:
-            yield _Claim(ring, part, owns.machine, owns.generations.get((ring, part), 0), owns.decisions)
+            yield _Claim(
+                ring, part, report.machine, report.generations.get((ring, part), 0), report.decisions
+            )
 
 
 def _claims_in_view(machine: str, view: View) -> Iterator[_Claim]:
     decisions = 0 if view.configuration is None else view.configuration.decisions
     for ring, runs in view.rings.items():
-        for run in (run for run in runs if run.owner == view.life):
+        for run in (run for run in runs if run.owner == view.identity):
             yield _Claim(ring, run.range, machine, run.token.generation, decisions)

@@ -23,14 +23,14 @@ from ring.address import Family, Range, subtract
 from ring.ring import Peer
 from simulations.checkers.base import Address, PendingRequests, format_address
 from simulations.simulator.facts import (
-    Asked,
-    Began,
-    Changing,
     Fact,
     KeyAllocated,
+    KeyRequested,
+    PoolChangeRequested,
     PowerLost,
     RecordsLost,
     Refused,
+    RunStarted,
 )
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
@@ -66,65 +66,67 @@ class Policies:
         """The guaranteed pod addresses, by the daemon that allocated them and then by key."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request_fact = self._pending.on_fact(fact)
         match fact:
-            case Began():
+            case RunStarted():
                 self._definitions = {pool.name: [pool] for pool in fact.pools if not is_name_pool(pool)}
-            case Changing():
+            case PoolChangeRequested():
                 self._record_change(fact)
-            case Asked():
+            case KeyRequested():
                 self._record_request(fact)
-            case KeyAllocated() if asked is not None and asked.body is not None:
-                yield from self._check_allocation(asked, asked.body, fact)
-            case Refused() if asked is not None and asked.body is not None:
-                yield from self._check_refusal(asked, asked.body, fact)
+            case KeyAllocated() if request_fact is not None and request_fact.body is not None:
+                yield from self._check_allocation(request_fact, request_fact.body, fact)
+            case Refused() if request_fact is not None and request_fact.body is not None:
+                yield from self._check_refusal(request_fact, request_fact.body, fact)
             case PowerLost() | RecordsLost():
                 for identity in [peer for peer in self._used if peer.name == fact.machine]:
                     del self._used[identity]
             case _:
                 pass
 
-    def _record_change(self, fact: Changing) -> None:
+    def _record_change(self, fact: PoolChangeRequested) -> None:
         definitions = self._definitions.setdefault(fact.name, [])
         pools = [*definitions, *([] if fact.wanted is None else [fact.wanted])]
         self._changed_networks.update(pool.network for pool in pools)
         if fact.wanted is not None and fact.wanted not in definitions:
             definitions.append(fact.wanted)
 
-    def _record_request(self, asked: Asked) -> None:
-        self._first_daemons.setdefault(asked.key, asked.life)
-        if not asked.is_allocation:
-            self._released.add(asked.key)
+    def _record_request(self, request_fact: KeyRequested) -> None:
+        self._first_daemons.setdefault(request_fact.key, request_fact.identity)
+        if not request_fact.is_allocation:
+            self._released.add(request_fact.key)
             for used in self._used.values():
-                used.pop(asked.key, None)
+                used.pop(request_fact.key, None)
 
     # Allocations
 
-    def _check_allocation(self, asked: Asked, request: Allocate, given: KeyAllocated) -> Iterator[str]:
+    def _check_allocation(
+        self, request_fact: KeyRequested, request: Allocate, response: KeyAllocated
+    ) -> Iterator[str]:
         """Checks each address in a key's first allocation against the policies of its pool."""
-        if asked.key in self._allocated:
+        if request_fact.key in self._allocated:
             return
-        self._allocated.add(asked.key)
-        wants = request.wants or (Want(),) * len(given.addresses)
-        if len(wants) != len(given.addresses):
-            yield f"{asked.key} requested {len(wants)} addresses, but got {len(given.addresses)}"
+        self._allocated.add(request_fact.key)
+        wants = request.wants or (Want(),) * len(response.addresses)
+        if len(wants) != len(response.addresses):
+            yield f"{request_fact.key} requested {len(wants)} addresses, but got {len(response.addresses)}"
             return
-        for want, address in zip(wants, given.addresses, strict=True):
-            description = f"{asked.machine} allocated {format_address(address)} to {asked.key}"
+        for want, address in zip(wants, response.addresses, strict=True):
+            description = f"{request_fact.machine} allocated {format_address(address)} to {request_fact.key}"
             problems = [
-                _violated_policy(pool, pool_range, request, want, address, asked.node_labels)
+                _violated_policy(pool, pool_range, request, want, address, request_fact.node_labels)
                 for pool, pool_range in self._pools_at(address)
             ]
             if problems and all(problems):
                 yield f"{description}, but {problems[0]}"
             if request.routed and request.network not in self._changed_networks:
-                serving = self._serving_pools(request, want, asked.node_labels)
+                serving = self._serving_pools(request, want, request_fact.node_labels)
                 if not any(pool in serving for pool, _ in self._pools_at(address)):
                     yield f"{description}, although a pool with routes serves it"
-            expected = self._selected_address(request, want, address[0].family, asked.node_labels)
+            expected = self._selected_address(request, want, address[0].family, request_fact.node_labels)
             if expected is not None and address[1] != expected:
                 yield f"{description}, which should have received {format_address((address[0], expected))}"
-        yield from self._check_node_limit(asked, request, given)
+        yield from self._check_node_limit(request_fact, request, response)
 
     def _pools_at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
         """Yields each pool definition that contains an address, together with the matching pool range."""
@@ -148,12 +150,12 @@ class Policies:
             )
             return next((_address_at_index(pool, family, want.index) for pool in matching), None)
         preallocations = (preallocation for pool in pools for preallocation in pool.preallocations)
-        own = (
+        preallocated = (
             preallocation.address
             for preallocation in preallocations
             if preallocation.name == request.name and preallocation.family is family
         )
-        return next((Range(address, address + 1) for address in own), None)
+        return next((Range(address, address + 1) for address in preallocated), None)
 
     def _serving_pools(self, request: Allocate, want: Want, node_labels: Labels) -> list[Pool]:
         """Returns the pools that may serve a want, in the order tried. Assumes that no pool has changed."""
@@ -162,12 +164,14 @@ class Policies:
             for _, definitions in sorted(self._definitions.items())
             if definitions and definitions[0].network == request.network
         ]
-        named = [pool for name in want.pools for pool in pools if pool.name == name]
-        named = [pool for pool in named if not _why_not_served(pool, request, want, node_labels)]
+        specified_pools = [pool for name in want.pools for pool in pools if pool.name == name]
+        specified_pools = [
+            pool for pool in specified_pools if not _why_not_served(pool, request, want, node_labels)
+        ]
         if want.local_first:
-            named.sort(key=lambda pool: not _selects(pool.node_selector, dict(node_labels)))
+            specified_pools.sort(key=lambda pool: not _selects(pool.node_selector, dict(node_labels)))
         if want.pools and not want.fallback:
-            return named
+            return specified_pools
         others = [
             pool for pool in pools if not _why_not_served(pool, request, _without_pools(want), node_labels)
         ]
@@ -179,21 +183,29 @@ class Policies:
         others = routed or others
         if not want.selector or want.pools:
             others.sort(key=lambda pool: not any(_selectors(pool)))
-        return [*named, *(pool for pool in others if pool not in named)]
+        return [*specified_pools, *(pool for pool in others if pool not in specified_pools)]
 
-    def _check_node_limit(self, asked: Asked, request: Allocate, given: KeyAllocated) -> Iterator[str]:
+    def _check_node_limit(
+        self, request_fact: KeyRequested, request: Allocate, response: KeyAllocated
+    ) -> Iterator[str]:
         """
         Reports if a daemon has allocated more addresses from a pool than its `node_limit` allows.
 
         Only pod allocations count, because durable allocations may have been transferred, and allocations
         with a TTL may have expired.
         """
-        is_pod = not request.durable and given.guaranteed_s is None
-        if not is_pod or asked.key in self._released or self._first_daemons[asked.key] != asked.life:
+        is_pod = not request.durable and response.guaranteed_s is None
+        if (
+            not is_pod
+            or request_fact.key in self._released
+            or self._first_daemons[request_fact.key] != request_fact.identity
+        ):
             return
-        used = self._used.setdefault(asked.life, {})
-        used[asked.key] = given.addresses
-        for name in sorted({pool.name for address in given.addresses for pool, _ in self._pools_at(address)}):
+        used = self._used.setdefault(request_fact.identity, {})
+        used[request_fact.key] = response.addresses
+        for name in sorted(
+            {pool.name for address in response.addresses for pool, _ in self._pools_at(address)}
+        ):
             limits = [pool.node_limit for pool in self._definitions[name]]
             if None in limits:
                 continue
@@ -206,24 +218,27 @@ class Policies:
             highest = max(limit for limit in limits if limit is not None)
             if count > highest:
                 yield (
-                    f"{asked.machine} has allocated {count} addresses from {name}, whose node_limit is "
-                    f"{highest}"
+                    f"{request_fact.machine} has allocated {count} addresses from {name}, "
+                    f"whose node_limit is {highest}"
                 )
 
     # Refusals
 
-    def _check_refusal(self, asked: Asked, request: Allocate, refused: Refused) -> Iterator[str]:
-        if refused.reason in PERMANENT_REFUSALS and self._is_possible(request, asked.node_labels):
+    def _check_refusal(
+        self, request_fact: KeyRequested, request: Allocate, refused: Refused
+    ) -> Iterator[str]:
+        if refused.reason in PERMANENT_REFUSALS and self._is_possible(request, request_fact.node_labels):
             yield (
-                f"{asked.machine} rejected {asked.key}, although the pools allow the request: "
+                f"{request_fact.machine} rejected {request_fact.key}, although the pools allow the request: "
                 f"{refused.detail}"
             )
-        if NO_ADDRESSES in refused.detail and self._has_open_family(request, asked.node_labels):
+        if NO_ADDRESSES in refused.detail and self._has_unreserved_family(request, request_fact.node_labels):
             yield (
-                f"{asked.machine} rejected {asked.key} because of a reserved address family: {refused.detail}"
+                f"{request_fact.machine} rejected {request_fact.key} because of a reserved address family: "
+                f"{refused.detail}"
             )
 
-    def _has_open_family(self, request: Allocate, node_labels: Labels) -> bool:
+    def _has_unreserved_family(self, request: Allocate, node_labels: Labels) -> bool:
         """Returns whether a request specifies no family, and its pools have unreserved addresses."""
         if request.wants or request.network in self._changed_networks:
             return False
@@ -244,8 +259,10 @@ class Policies:
         pools = self._serving_pools(request, want, node_labels)
         # The pools that the want specifies determine the family, even if only a fallback pool has addresses
         # for this node.
-        named = [pool for pool in pools if pool.name in want.pools and not (want.family or want.within)]
-        families = {addresses.family for pool in named or pools for addresses in pool.ranges}
+        specified_pools = [
+            pool for pool in pools if pool.name in want.pools and not (want.family or want.within)
+        ]
+        families = {addresses.family for pool in specified_pools or pools for addresses in pool.ranges}
         candidates = [
             (pool, addresses)
             for pool in pools
@@ -283,16 +300,16 @@ class Policies:
         )
 
 
-def _possible_results(want: Want, among: Range) -> Iterator[Range]:
+def _possible_results(want: Want, pool_span: Range) -> Iterator[Range]:
     """
     Yields the results that a want with `within` can get.
 
-    A ranged want can get any of its addresses that lie in `among`. Any other want gets exactly the ranges
+    A ranged want can get any of its addresses that lie in `pool_span`. Any other want gets exactly the ranges
     that it specifies.
     """
     for addresses in want.within:
         if want.ranged:
-            starts = range(max(addresses.start, among.start), min(addresses.stop, among.stop))
+            starts = range(max(addresses.start, pool_span.start), min(addresses.stop, pool_span.stop))
             yield from (Range(start, start + 1) for start in starts)
         else:
             yield addresses
@@ -324,7 +341,7 @@ def _why_unavailable(pool: Pool, pool_range: PoolRange, request: Allocate, want:
         return f"pool {pool.name} excludes it"
     if not exact and pool_range.gateway is not None and pool_range.gateway in span:
         return f"it is a gateway of pool {pool.name}"
-    own = {
+    preallocated = {
         preallocation.address for preallocation in pool.preallocations if preallocation.name == request.name
     }
     for preallocation in pool.preallocations:
@@ -334,7 +351,11 @@ def _why_unavailable(pool: Pool, pool_range: PoolRange, request: Allocate, want:
             and preallocation.name != request.name
         ):
             return f"pool {pool.name} reserves it for {preallocation.name}"
-    if not exact and span.start not in own and any(addresses.meet(span) for addresses in pool_range.reserved):
+    if (
+        not exact
+        and span.start not in preallocated
+        and any(addresses.meet(span) for addresses in pool_range.reserved)
+    ):
         return f"it is reserved in pool {pool.name}, and was not requested"
     return ""
 

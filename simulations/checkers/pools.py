@@ -24,13 +24,13 @@ from simulations.checkers.base import format_address
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import (
     Abandoned,
-    Began,
-    Changed,
-    Changing,
     Fact,
     KeyAllocated,
     Observed,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
     Refused,
+    RunStarted,
 )
 from simulations.simulator.pools import domains_of
 from weaveipam.core.decisions.pool_change import clashes
@@ -45,7 +45,7 @@ REFUSALS = frozenset({"conflict", "in-use", "not-found", "not-ready"})
 class _Change:
     """A requested pool change."""
 
-    asked: Changing
+    request: PoolChangeRequested
     concurrent_changes: list[_Change] = field(default_factory=list)
     """The other changes of the same pool that could still take effect while this change was pending."""
     refused: bool = False
@@ -61,7 +61,7 @@ class Pools:
         self._began = False
         """Whether the initial pools are known. Until then, allocations are not checked against the pools."""
         self._pending: dict[int, _Change] = {}
-        self._repeats: dict[int, tuple[Changing, list[Pool | None]]] = {}
+        self._repeats: dict[int, tuple[PoolChangeRequested, list[Pool | None]]] = {}
         """The pending requests that change nothing, each with the definitions that its pool may have had."""
         self._confirmed: dict[str, tuple[Pool | None, ...]] = {}
         """The possible definitions of each pool as of its last confirmed change. None means no pool."""
@@ -75,26 +75,26 @@ class Pools:
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         tracked = self._acknowledged.on_fact(fact)
-        was_broken = self._electorate.was_broken
+        ever_lost_quorum = self._electorate.ever_lost_quorum
         self._electorate.on_fact(fact)
-        if self._electorate.was_broken != was_broken:
+        if self._electorate.ever_lost_quorum != ever_lost_quorum:
             self._update_domains()
         match fact:
-            case Began():
+            case RunStarted():
                 self._began = True
                 self._confirmed = {pool.name: (pool,) for pool in fact.pools}
                 self._requested = {pool.name: [pool] for pool in fact.pools}
                 self._domains = domains_of(fact.pools)
-            case Changing():
+            case PoolChangeRequested():
                 self._start_change(fact)
-            case Changed() | Refused() | Abandoned() if fact.request in self._repeats:
+            case PoolChangeConfirmed() | Refused() | Abandoned() if fact.request_id in self._repeats:
                 yield from self._check_repeat(fact)
-            case Changed():
+            case PoolChangeConfirmed():
                 yield from self._check_confirmation(fact)
-            case Refused() if fact.request in self._pending:
+            case Refused() if fact.request_id in self._pending:
                 yield from self._check_refusal(fact)
             case Abandoned():
-                self._pending.pop(fact.request, None)
+                self._pending.pop(fact.request_id, None)
             case KeyAllocated() if tracked is not None and self._began:
                 yield from self._check_inside_pools(tracked.holder)
             case Observed(settled=True):
@@ -102,47 +102,47 @@ class Pools:
             case _:
                 pass
 
-    def _start_change(self, asked: Changing) -> None:
-        if asked.is_repeat:
-            self._repeats[asked.request] = asked, list(self._possible_definitions(asked.name))
+    def _start_change(self, request: PoolChangeRequested) -> None:
+        if request.is_repeat:
+            self._repeats[request.request_id] = request, list(self._possible_definitions(request.name))
             return
         for repeat, definitions in self._repeats.values():
-            if repeat.name == asked.name:
-                definitions.append(asked.wanted)
-        change = _Change(asked)
-        others = self._unconfirmed.setdefault(asked.name, [])
+            if repeat.name == request.name:
+                definitions.append(request.wanted)
+        change = _Change(request)
+        others = self._unconfirmed.setdefault(request.name, [])
         for other in others:
             other.concurrent_changes.append(change)
         change.concurrent_changes.extend(others)
         others.append(change)
-        self._pending[asked.request] = change
-        self._requested.setdefault(asked.name, []).append(asked.wanted)
+        self._pending[request.request_id] = change
+        self._requested.setdefault(request.name, []).append(request.wanted)
         self._update_domains()
 
-    def _check_repeat(self, response: Changed | Refused | Abandoned) -> Iterator[str]:
-        asked, definitions = self._repeats.pop(response.request)
-        if isinstance(response, Changed) and asked.wanted not in (
+    def _check_repeat(self, response: PoolChangeConfirmed | Refused | Abandoned) -> Iterator[str]:
+        request, definitions = self._repeats.pop(response.request_id)
+        if isinstance(response, PoolChangeConfirmed) and request.wanted not in (
             *definitions,
-            *self._possible_definitions(asked.name),
+            *self._possible_definitions(request.name),
         ):
-            yield f"an operator was told that pool {asked.name} is {asked.wanted}, but that is outdated"
+            yield f"an operator was told that pool {request.name} is {request.wanted}, but that is outdated"
 
-    def _check_confirmation(self, response: Changed) -> Iterator[str]:
-        change = self._pending.pop(response.request)
-        name, wanted = change.asked.name, change.asked.wanted
+    def _check_confirmation(self, response: PoolChangeConfirmed) -> Iterator[str]:
+        change = self._pending.pop(response.request_id)
+        name, wanted = change.request.name, change.request.wanted
         if response.pool != wanted:
             yield f"pool {name} was requested as {wanted}, but the response was {response.pool}"
         concurrent = [other for other in change.concurrent_changes if not other.refused]
-        self._confirmed[name] = (wanted, *(other.asked.wanted for other in concurrent))
+        self._confirmed[name] = (wanted, *(other.request.wanted for other in concurrent))
         # A change that is still pending may take effect later. All others have failed or took effect earlier.
         self._unconfirmed[name] = [
-            other for other in self._unconfirmed[name] if other.asked.request in self._pending
+            other for other in self._unconfirmed[name] if other.request.request_id in self._pending
         ]
         yield from self._narrow_domains()
 
     def _check_refusal(self, response: Refused) -> Iterator[str]:
-        change = self._pending.pop(response.request)
-        name = change.asked.name
+        change = self._pending.pop(response.request_id)
+        name = change.request.name
         change.refused = True
         if change in self._unconfirmed[name]:
             self._unconfirmed[name].remove(change)
@@ -152,11 +152,11 @@ class Pools:
 
     def _possible_definitions(self, name: str) -> Iterator[Pool | None]:
         """Yields the definitions that a pool may currently have. None means that it does not exist."""
-        if self._electorate.was_broken:
+        if self._electorate.ever_lost_quorum:
             yield None
             yield from self._requested.get(name, ())
         yield from self._confirmed.get(name, (None,))
-        yield from (other.asked.wanted for other in self._unconfirmed.get(name, ()))
+        yield from (other.request.wanted for other in self._unconfirmed.get(name, ()))
 
     def _update_domains(self) -> None:
         names = sorted(self._confirmed.keys() | self._unconfirmed.keys())

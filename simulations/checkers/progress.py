@@ -16,12 +16,12 @@ from collections.abc import Iterator
 from simulations.checkers.base import PendingRequests
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
-    Changed,
-    Changing,
     Fact,
+    KeyRequested,
     Observed,
-    Reachable,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
+    QuorumReachable,
     Refused,
 )
 
@@ -43,9 +43,9 @@ class Progress:
 
     def __init__(self) -> None:
         self._pending = PendingRequests()
-        self._reachable: Reachable | None = None
+        self._reachable: QuorumReachable | None = None
         """The fact that started the current period with a connected quorum, or None outside such a period."""
-        self._changes: dict[int, Changing] = {}
+        self._changes: dict[int, PoolChangeRequested] = {}
         """The pending pool changes that must succeed, by request number."""
         self._last_progress_at = 0.0
         """When the last change completed, or when the first of the pending changes was requested."""
@@ -53,18 +53,18 @@ class Progress:
         """When the operator received the confirmation for each pool, by pool name."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request = self._pending.on_fact(fact)
         if self._reachable is not None:
-            yield from self._check(fact, asked, decision_s(self._reachable.round_trip_s))
-        if isinstance(fact, Reachable):
-            self._reachable = fact if fact.holds else None
+            yield from self._check(fact, request, decision_s(self._reachable.round_trip_s))
+        if isinstance(fact, QuorumReachable):
+            self._reachable = fact if fact.begins else None
             self._changes.clear()
             self._created.clear()
 
-    def _check(self, fact: Fact, asked: Asked | None, bound_s: float) -> Iterator[str]:
+    def _check(self, fact: Fact, request: KeyRequested | None, bound_s: float) -> Iterator[str]:
         if (
             self._changes
-            and isinstance(fact, Observed | Changed | Reachable)
+            and isinstance(fact, Observed | PoolChangeConfirmed | QuorumReachable)
             and self._last_progress_at + bound_s < fact.when
         ):
             yield (
@@ -73,19 +73,19 @@ class Progress:
             )
             self._changes.clear()
         match fact:
-            case Changing(only_adds=True):
+            case PoolChangeRequested(only_adds=True):
                 self._last_progress_at = self._last_progress_at if self._changes else fact.when
-                self._changes[fact.request] = fact
-            case Changed() if fact.request in self._changes:
-                self._last_progress_at = self._created[self._changes.pop(fact.request).name] = fact.when
-            case Refused() if fact.request in self._changes:
-                name = self._changes.pop(fact.request).name
+                self._changes[fact.request_id] = fact
+            case PoolChangeConfirmed() if fact.request_id in self._changes:
+                self._last_progress_at = self._created[self._changes.pop(fact.request_id).name] = fact.when
+            case Refused() if fact.request_id in self._changes:
+                name = self._changes.pop(fact.request_id).name
                 yield f"a quorum is connected, but the change of pool {name} was rejected: {fact.detail}"
             case Abandoned():
-                self._changes.pop(fact.request, None)
-            case Refused(reason="no-such-pool") if asked is not None and asked.body is not None:
-                for name in (name for want in asked.body.wants for name in want.pools):
-                    if name in self._created and self._created[name] <= asked.when:
-                        yield f"pool {name} was created, but {asked.machine} then responded: {fact.detail}"
+                self._changes.pop(fact.request_id, None)
+            case Refused(reason="no-such-pool") if request is not None and request.body is not None:
+                for name in (name for want in request.body.wants for name in want.pools):
+                    if name in self._created and self._created[name] <= request.when:
+                        yield f"pool {name} was created, but {request.machine} then responded: {fact.detail}"
             case _:
                 pass

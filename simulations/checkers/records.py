@@ -42,16 +42,16 @@ from dataclasses import dataclass, field
 from ring.ring import Peer
 from simulations.checkers.base import Address, PendingRequests, format_address, overlaps
 from simulations.simulator.facts import (
-    Asked,
     Departed,
-    Elected,
+    ElectorsReport,
     Fact,
     Holding,
     KeyAllocated,
     KeyReleased,
+    KeyRequested,
     PowerLost,
-    RecordAsked,
     RecordKind,
+    RecordRequested,
     RecordResult,
     RecordsLost,
     RemovalRequested,
@@ -60,7 +60,7 @@ from simulations.simulator.facts import (
 
 REDUNDANT_ELECTORS_MIN = 3
 """The smallest number of electors for which every quorum includes at least two disks."""
-QUIET_S = 1.0
+COMPARE_DELAY_S = 1.0
 """Seconds after a response before the key is compared with the daemons' lists, as it may still be moving."""
 
 
@@ -75,13 +75,13 @@ class _Key:
     is_replicated: bool = False
     holders: set[str] = field(default_factory=set)
     """The machines whose disks may have the key's latest state."""
-    life: Peer | None = None
+    identity: Peer | None = None
     """The identity of the daemon that made the statement."""
-    asked: RecordAsked | None = None
+    request: RecordRequested | None = None
     """The pending request for the key, if any."""
     overlaps_loss: bool = False
     """Whether a disk was lost during the pending request, so that the response may come from that disk."""
-    quiet_at: float = 0.0
+    comparable_at: float = 0.0
     """The time from which the key can be compared with the allocations that the daemons list."""
 
 
@@ -93,9 +93,9 @@ class Records:
     def __init__(self) -> None:
         self._keys: dict[str, _Key] = {}
         self._pending = PendingRequests()
-        self._other_durable: set[str] = set()
+        self._regular_durable_keys: set[str] = set()
         """
-        The durable keys of the regular clients, which send `Asked` instead of `RecordAsked`.
+        The durable keys of the regular clients, which send `KeyRequested` instead of `RecordRequested`.
 
         Those clients do not outlive their hosts, so only their releases are checked.
         """
@@ -107,28 +107,32 @@ class Records:
         """All identities that each machine has had, by machine name."""
         self._is_redundant = False
         """Whether the cluster has replicated its records since the latest loss."""
-        self._served_stale = False
+        self._served_stale_state = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._cause = "none"
         """The kind of the latest loss, for the tags of violations."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request = self._pending.on_fact(fact)
         match fact:
-            case RecordAsked():
+            case RecordRequested():
                 self._start_request(fact)
             case RecordResult():
                 yield from self._check_response(fact)
             case Replicated():
                 yield from self._audit(fact)
-            case Asked(is_allocation=True, durable=True, body=body) if body and not (body.name or body.ttl_s):
-                self._other_durable.add(fact.key)
+            case KeyRequested(is_allocation=True, durable=True, body=body) if body and not (
+                body.name or body.ttl_s
+            ):
+                self._regular_durable_keys.add(fact.key)
                 self._keys.pop(fact.key, None)
-            case KeyAllocated() if asked is not None:
-                key = asked.body.name if asked.body is not None and asked.body.sticky else asked.key
-                yield from self._check_taken(key, asked.machine, fact.addresses)
-            case KeyReleased() if asked is not None and asked.key in self._other_durable and fact.addresses:
-                yield from self._release_other(asked, fact)
+            case KeyAllocated() if request is not None:
+                key = request.body.name if request.body is not None and request.body.sticky else request.key
+                yield from self._check_taken(key, request.machine, fact.addresses)
+            case KeyReleased() if (
+                request is not None and request.key in self._regular_durable_keys and fact.addresses
+            ):
+                yield from self._check_regular_release(request, fact)
             case _:
                 self._follow_cluster(fact)
 
@@ -137,84 +141,86 @@ class Records:
     def _follow_cluster(self, fact: Fact) -> None:
         """Tracks the electors, the daemons' identities and the losses that a fact reports."""
         match fact:
-            case Elected():
+            case ElectorsReport():
                 self._electors[fact.machine] = len(fact.electors)
                 identities = self._identities.setdefault(fact.machine, set())
-                if identities and fact.life not in identities:
+                if identities and fact.identity not in identities:
                     self._end_identity(fact.machine)
-                identities.add(fact.life)
+                identities.add(fact.identity)
             case RecordsLost():
-                self._served_stale = self._served_stale or fact.isolated
+                self._served_stale_state = self._served_stale_state or fact.isolated
                 self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
             case PowerLost(permanently=True, lost=True) | Departed():
                 self._apply_loss(fact.machine, "removed")
             case RemovalRequested():
-                for life in fact.identities:
-                    if life not in self._lost:
-                        self._apply_loss(life.name, "removed")
+                for identity in fact.identities:
+                    if identity not in self._lost:
+                        self._apply_loss(identity.name, "removed")
             case _:
                 pass
 
     def _end_identity(self, machine: str) -> None:
         """Excuses the unreplicated releases of a machine whose daemon has taken a new identity."""
         for key in self._keys.values():
-            if key.addresses == () and not key.is_replicated and key.life in self._identities[machine]:
+            if key.addresses == () and not key.is_replicated and key.identity in self._identities[machine]:
                 key.addresses = None
 
     def _apply_loss(self, machine: str, cause: str) -> None:
         """Records a loss at a machine, and drops the statements that the loss excuses."""
         self._lost |= self._identities.get(machine, set())
         for key in self._keys.values():
-            key.overlaps_loss = key.asked is not None
+            key.overlaps_loss = key.request is not None
             if not self._is_redundant or (machine in key.holders and not key.is_replicated):
                 key.addresses = None
         self._is_redundant, self._cause = False, cause
 
     # Statements
 
-    def _start_request(self, asked: RecordAsked) -> None:
-        key = self._keys.setdefault(asked.key, _Key(asked.kind))
-        key.asked, key.overlaps_loss, key.quiet_at = asked, False, math.inf
-        key.holders.add(asked.machine)
+    def _start_request(self, request: RecordRequested) -> None:
+        key = self._keys.setdefault(request.key, _Key(request.kind))
+        key.request, key.overlaps_loss, key.comparable_at = request, False, math.inf
+        key.holders.add(request.machine)
         # A request for the opposite of the latest statement ends that statement.
-        if asked.is_allocation != bool(key.addresses):
+        if request.is_allocation != bool(key.addresses):
             key.addresses = None
 
     def _check_response(self, response: RecordResult) -> Iterator[str]:
         """Checks a response against the key's latest statement, and makes it the new statement."""
         key = self._keys[response.key]
-        asked, key.asked, key.quiet_at = key.asked, None, response.when + QUIET_S
-        assert asked is not None
+        request, key.request, key.comparable_at = key.request, None, response.when + COMPARE_DELAY_S
+        assert request is not None
         old, new = key.addresses, response.addresses
         key.holders |= response.holders
         if new is None:
             if old and response.is_healthy:
-                text = f"{asked.machine} rejected {response.key}, which has {_format(old)}: {response.detail}"
+                text = (
+                    f"{request.machine} rejected {response.key}, which has {_format(old)}: {response.detail}"
+                )
                 yield from self._report("refused", key, text)
             return
         if old and old != new:
-            text = f"{asked.machine} allocated {_format(new)} to {response.key}, which had {_format(old)}"
+            text = f"{request.machine} allocated {_format(new)} to {response.key}, which had {_format(old)}"
             yield from self._report("changed", key, text)
-        yield from self._check_taken(response.key, asked.machine, new)
+        yield from self._check_taken(response.key, request.machine, new)
         if old != new:
-            waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and asked.is_allocation)
+            waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and request.is_allocation)
             has_two_disks = (
                 response.is_healthy or min(self._electors.values(), default=0) >= REDUNDANT_ELECTORS_MIN
             )
             key.addresses = None if key.overlaps_loss else new
-            key.life = max(self._identities.get(asked.machine, ()), default=None)
+            key.identity = max(self._identities.get(request.machine, ()), default=None)
             key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
 
-    def _release_other(self, asked: Asked, response: KeyReleased) -> Iterator[str]:
+    def _check_regular_release(self, request: KeyRequested, response: KeyReleased) -> Iterator[str]:
         """Checks and records the release of a durable key by one of the regular clients."""
-        key = self._keys.setdefault(asked.key, _Key("ordinary"))
+        key = self._keys.setdefault(request.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
             addresses = _format(response.addresses)
-            text = f"{asked.key} was released, but {asked.machine} had {addresses} for it again"
+            text = f"{request.key} was released, but {request.machine} had {addresses} for it again"
             yield from self._report("revived", key, text)
-        if not any(other.is_allocation and other.key == asked.key for other in self._pending):
+        if not any(other.is_allocation and other.key == request.key for other in self._pending):
             key.addresses, key.stated_at, key.is_replicated = (), response.when, False
-            key.holders.add(asked.machine)
+            key.holders.add(request.machine)
 
     # Checks
 
@@ -225,9 +231,7 @@ class Records:
                 yield from self._report("taken", key, text)
 
     def _audit(self, fact: Replicated) -> Iterator[str]:
-        """
-        Marks the statements that are old enough as replicated, and compares them with the daemons' lists.
-        """
+        """Marks sufficiently old statements as replicated, and compares them with the daemons' lists."""
         self._is_redundant = True
         listed: dict[str, list[Holding]] = {}
         for holding in fact.holdings:  # a daemon renames a duplicate key to `KEY of NODE`
@@ -237,7 +241,7 @@ class Records:
             key.holders.update(holding.machine for holding in holdings)
             if key.stated_at <= fact.since:
                 key.is_replicated = True
-                if key.quiet_at <= fact.when:
+                if key.comparable_at <= fact.when:
                     key.holders = {holding.machine for holding in holdings}
                     yield from self._compare(name, key, holdings)
 
@@ -245,16 +249,18 @@ class Records:
         """Reports a key for which the daemons list something other than its latest statement."""
         if key.addresses is None:
             return
-        wrong = [holding for holding in holdings if holding.addresses != key.addresses]
-        found = "; ".join(f"{each.machine} has {_format(each.addresses)} for {each.key}" for each in wrong)
+        mismatches = [holding for holding in holdings if holding.addresses != key.addresses]
+        details = "; ".join(
+            f"{holding.machine} has {_format(holding.addresses)} for {holding.key}" for holding in mismatches
+        )
         if not key.addresses:
-            if wrong:
-                yield from self._report("revived", key, f"{name} was released, but {found}")
-        elif len(wrong) == len(holdings):
-            text = f"{name} had {_format(key.addresses)}, but {found or 'no daemon has the key'}"
+            if mismatches:
+                yield from self._report("revived", key, f"{name} was released, but {details}")
+        elif len(mismatches) == len(holdings):
+            text = f"{name} had {_format(key.addresses)}, but {details or 'no daemon has the key'}"
             yield from self._report("missing", key, text)
-        elif wrong:
-            yield from self._report("leftover", key, f"{name} has {_format(key.addresses)}, but {found}")
+        elif mismatches:
+            yield from self._report("leftover", key, f"{name} has {_format(key.addresses)}, but {details}")
 
     def _report(self, rule: str, key: _Key, text: str) -> Iterator[str]:
         """
@@ -264,7 +270,7 @@ class Records:
         """
         key.addresses = None
         tag = f"{rule}/{key.kind}/{self._cause}"
-        if not self._served_stale:
+        if not self._served_stale_state:
             yield f"[{tag}] {text} (stated at {key.stated_at:.2f} s)"
 
 

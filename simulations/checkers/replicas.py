@@ -17,7 +17,7 @@ from collections.abc import Iterator
 
 from simulations.checkers.base import Address, format_address
 from simulations.checkers.electorate import Electorate
-from simulations.simulator.facts import Asked, Fact, NameAsked, NameResult, Observed
+from simulations.simulator.facts import Fact, KeyRequested, NameRequested, NameResult, Observed
 from weaveipam.core.protocol.keys import CLUSTER
 
 
@@ -37,27 +37,27 @@ class Replicas:
         losses = self._electorate.losses_since_replication
         self._electorate.on_fact(fact)
         match fact:
-            case Asked(is_allocation=False):
+            case KeyRequested(is_allocation=False):
                 self._release(fact.key)
-            case NameAsked(body=None):
+            case NameRequested(body=None):
                 self._release(fact.name.removeprefix(CLUSTER))
-            case NameAsked(key=str(key)):
-                self._pending[fact.request] = key
+            case NameRequested(key=str(key)):
+                self._pending[fact.request_id] = key
             case NameResult():
-                asked = self._pending.pop(fact.request, None)
-                if asked is not None and fact.durable and losses == 0:
-                    self._replicated[fact.addresses] = asked
+                requested_key = self._pending.pop(fact.request_id, None)
+                if requested_key is not None and fact.durable and losses == 0:
+                    self._replicated[fact.addresses] = requested_key
             case Observed(replicated=True):
-                present = {held: key for view in fact.views.values() for held, key in view.durable}
+                present = {addresses: key for view in fact.views.values() for addresses, key in view.durable}
                 must_survive = self._replicated if losses <= 1 else {}
-                for held, key in must_survive.items():
-                    if held not in present:
-                        addresses = ", ".join(map(format_address, held))
-                        yield f"the durable allocation of {key} is lost. It had {addresses}"
+                for addresses, key in must_survive.items():
+                    if addresses not in present:
+                        text = ", ".join(map(format_address, addresses))
+                        yield f"the durable allocation of {key} is lost. It had {text}"
                 self._replicated = present
             case _:
                 pass
 
     def _release(self, released: str) -> None:
         self._pending = {number: key for number, key in self._pending.items() if key != released}
-        self._replicated = {held: key for held, key in self._replicated.items() if key != released}
+        self._replicated = {addresses: key for addresses, key in self._replicated.items() if key != released}

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.simulator.facts import Fact, Quiet
+from simulations.simulator.facts import ClusterAdapted, Fact
 
 
 class Resilience:
@@ -23,19 +23,21 @@ class Resilience:
     name = "resilience"
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        if isinstance(fact, Quiet):
+        if isinstance(fact, ClusterAdapted):
             yield from weaknesses(fact)
 
 
-def weaknesses(quiet: Quiet) -> Iterator[str]:
+def weaknesses(cluster: ClusterAdapted) -> Iterator[str]:
     """Yields a message for each way in which a cluster is less resilient than a newly formed one."""
     # The number of live electors that can fail before the quorum is lost.
-    tolerated = len(quiet.live.intersection(quiet.electors)) - len(quiet.electors) // 2 - 1
-    if quiet.new_electors > 2 and tolerated < quiet.new_electors // 2:  # noqa: PLR2004 - fewer tolerate nothing
-        electors = ", ".join(peer.name + ("" if peer in quiet.live else " (down)") for peer in quiet.electors)
+    tolerated = len(cluster.live.intersection(cluster.electors)) - len(cluster.electors) // 2 - 1
+    if cluster.new_electors > 2 and tolerated < cluster.new_electors // 2:  # noqa: PLR2004 - fewer tolerate nothing
+        electors = ", ".join(
+            peer.name + ("" if peer in cluster.live else " (down)") for peer in cluster.electors
+        )
         yield (
             f"the electors {electors} tolerate {max(0, tolerated)} more failures, "
-            f"but a new cluster of the live members would tolerate {quiet.new_electors // 2}"
+            f"but a new cluster of the live members would tolerate {cluster.new_electors // 2}"
         )
-    for peer in sorted(quiet.unmarked):
+    for peer in sorted(cluster.unmarked):
         yield f"{peer.name} has been down for a long time, but is not marked as absent"

@@ -14,7 +14,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.base import Address, PendingRequests, format_address
-from simulations.simulator.facts import Asked, Changing, Fact, KeyAllocated, KeyReleased, Observed
+from simulations.simulator.facts import (
+    Fact,
+    KeyAllocated,
+    KeyReleased,
+    KeyRequested,
+    Observed,
+    PoolChangeRequested,
+)
 from weaveipam.core.protocol.values import Order, RingId
 
 
@@ -33,11 +40,11 @@ class Sequential:
         """
         The number of the latest request if no other request was pending at the time, and otherwise None.
         """
-        self._last_allocated: dict[tuple[str, RingId], tuple[Address, Asked]] = {}
+        self._last_allocated: dict[tuple[str, RingId], tuple[Address, KeyRequested]] = {}
         """The last address allocated without concurrent requests, and its request, by pool and ring."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.on_fact(fact)
+        request = self._pending.on_fact(fact)
         match fact:
             case Observed(settled=True):
                 pools = next((view.pools for view in fact.views.values() if view.pools is not None), ())
@@ -47,41 +54,41 @@ class Sequential:
                 ordered = (pool for pool in pools if pool.order is Order.SEQUENTIAL and not pool.per_node)
                 self._pools = frozenset(pool.name for pool in ordered) - cooling
                 self._last_allocated.clear()
-            case Asked():
-                self._first_request.setdefault(fact.key, fact.request)
-                self._sole_request = fact.request if len(list(self._pending)) == 1 else None
-            case Changing() | KeyReleased(addresses=(_, *_)):
+            case KeyRequested():
+                self._first_request.setdefault(fact.key, fact.request_id)
+                self._sole_request = fact.request_id if len(list(self._pending)) == 1 else None
+            case PoolChangeRequested() | KeyReleased(addresses=(_, *_)):
                 self._pools = frozenset()
             case KeyAllocated(addresses=(first, *_)) if (
-                asked and self._first_request[asked.key] == asked.request
+                request and self._first_request[request.key] == request.request_id
             ):
-                yield from self._check_order(_requested_pool(asked), asked, first)
+                yield from self._check_order(_requested_pool(request), request, first)
             case _:
                 pass
 
-    def _check_order(self, pool: str, asked: Asked, address: Address) -> Iterator[str]:
+    def _check_order(self, pool: str, request: KeyRequested, address: Address) -> Iterator[str]:
         if pool not in self._pools:
             return
         ring, span = address
-        previous, earlier = self._last_allocated.get((pool, ring), (None, asked))
+        previous, earlier = self._last_allocated.get((pool, ring), (None, request))
         if previous is not None and span.start < previous[1].start:
             yield (
                 f"{earlier.machine} allocated {format_address(previous)} to {earlier.key} instead of "
                 f"{format_address(address)}, which was free in pool {pool}"
             )
-        elif asked.request == self._sole_request:
-            self._last_allocated[pool, ring] = (address, asked)
+        elif request.request_id == self._sole_request:
+            self._last_allocated[pool, ring] = (address, request)
 
 
-def _requested_pool(asked: Asked) -> str:
+def _requested_pool(request: KeyRequested) -> str:
     """
     Returns the pool's name if a request asks for an arbitrary single address from exactly one pool.
 
     Returns an empty string for all other requests, including those that carry a name.
     """
-    if asked.body is None or asked.body.name or len(asked.body.wants) != 1:
+    if request.body is None or request.body.name or len(request.body.wants) != 1:
         return ""
-    (want,) = asked.body.wants
+    (want,) = request.body.wants
     if want.within or want.index is not None or want.prefix_length is not None or want.fallback:
         return ""
     return want.pools[0] if len(want.pools) == 1 else ""

@@ -40,11 +40,17 @@ class Terms:
 
     def _check_views(self, observed: Observed) -> Iterator[str]:
         for machine, key in self._acknowledged.all_holders():
-            held, view = self._acknowledged.held((machine, key)), observed.views.get(machine)
-            if held is None or held.durable or held.until == math.inf or view is None or not view.serving:
+            guarantee, view = self._acknowledged.guarantee((machine, key)), observed.views.get(machine)
+            if (
+                guarantee is None
+                or guarantee.durable
+                or guarantee.until == math.inf
+                or view is None
+                or not view.serving
+            ):
                 continue
             if key not in view.keys:
                 yield (
                     f"{machine} has released the allocation of {key}, which should last until "
-                    f"{held.until:.3f}"
+                    f"{guarantee.until:.3f}"
                 )

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from simulations.checkers.acknowledged import Acknowledged, Holder
 from simulations.checkers.base import Address, format_address
 from simulations.checkers.spans import Spans
-from simulations.simulator.facts import Asked, Fact, Moved, PowerLost, RecordsLost
+from simulations.simulator.facts import Fact, KeyRequested, Moved, PowerLost, RecordsLost
 
 
 class Uniqueness:
@@ -31,7 +31,7 @@ class Uniqueness:
         tracked = self._acknowledged.on_fact(fact)
         for holder in self._acknowledged.ended:
             yield from self._update(holder)
-        if isinstance(fact, Asked):
+        if isinstance(fact, KeyRequested):
             yield from self._update((fact.machine, fact.key))
         elif isinstance(fact, PowerLost):
             for holder in [holder for holder in self._indexed if holder[0] == fact.machine]:

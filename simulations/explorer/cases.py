@@ -32,7 +32,7 @@ class Case:
     """The invariants to check. The others are skipped, because they may fail sooner without the rule."""
 
 
-_INSIDE_POOL = (Invariant.INSIDE,)
+_INSIDE_POOL = (Invariant.INSIDE_POOL,)
 """The invariants for cases in which the missing rule leaves an address in use outside the pool."""
 
 _SMALL = World(seeds="abx", owners="bx", crashing="x", crashes_max=1, grants_max=1, decisions_max=1)
@@ -45,7 +45,7 @@ _UNSEEN_GRANT = World(
     crashes_max=1,
     decisions_max=1,
     rounds_max=1,
-    beginning=("x grants 0 to c", "c hears from x: 0", "x crashes"),
+    script=("x grants 0 to c", "c hears from x: 0", "x crashes"),
 )
 """x has granted its address to c and crashed, so only c knows of the grant."""
 
@@ -58,12 +58,12 @@ _MINORITY_PROPOSAL = World(
     grants_max=1,
     decisions_max=1,
     by_majority=True,
-    beginning=("x grants 0 to b", "x crashes", "d proposes the removal of x", *promise_steps("d", "bc")),
+    script=("x grants 0 to b", "x crashes", "d proposes the removal of x", *promise_steps("d", "bc")),
 )
 """Only d has accepted its proposal to reclaim the addresses of x, so a quorum can still decide otherwise."""
 
 _OWNER_UNASKED = replace(
-    WORLDS["owner-away"], beginning=("a proposes no pool", *promise_steps("a", "b"), "a waits no longer")
+    WORLDS["owner-away"], script=("a proposes no pool", *promise_steps("a", "b"), "a waits no longer")
 )
 """
 Member a proposes to delete the pool, and continues without the promise of c, which owns the only address.
@@ -103,10 +103,12 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "passed-over": Case(
             weakened_rules.NewcomerAssumesOwnVoteWon(), WORLDS["passed-over"], (Invariant.AGREEMENT,)
         ),
-        "admits": Case(weakened_rules.AdmitsEveryAcceptor(), WORLDS["unenrolled"], (Invariant.ADMITTED,)),
+        "admits": Case(
+            weakened_rules.AdmitsEveryAcceptor(), WORLDS["unenrolled"], (Invariant.ELECTORS_KNOW_MEMBERS,)
+        ),
         "majority": Case(weakened_rules.DecidesWithOneElector(), WORLDS["two-pools"]),
         "new-electors": Case(
-            weakened_rules.ElectsWithoutRoster(), WORLDS["new-electors"], (Invariant.ADMITTED,)
+            weakened_rules.ElectsWithoutRoster(), WORLDS["new-electors"], (Invariant.ELECTORS_KNOW_MEMBERS,)
         ),
         "closed": Case(weakened_rules.ReclaimsWithoutAllPromises(), replace(_UNSEEN_GRANT, by_majority=True)),
         "absent": Case(weakened_rules.TransfersToAbsent(), parked.MARK_KNOWN),
@@ -118,14 +120,18 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "caught-up": Case(weakened_rules.CatchesUpWithoutOwners(), WORLDS["missed"]),
         "own-ballot": Case(weakened_rules.AssumesOwnVoteWon(), WORLDS["outvoted"]),
         "lost-majority": Case(weakened_rules.LearnsFromFenced(), WORLDS["lost-majority"], _INSIDE_POOL),
-        "skips": Case(weakened_rules.SkipsNoDecisionNumbers(), WORLDS["unheard-of"], (Invariant.LATEST,)),
+        "skips": Case(
+            weakened_rules.SkipsNoDecisionNumbers(), WORLDS["unheard-of"], (Invariant.REMOVED_IS_BEHIND,)
+        ),
         "name-stored": Case(weakened_rules.UsesNameWithoutQuorum(), WORLDS["name-taken"]),
         "names-frozen": Case(weakened_rules.StoresNamesDuringBallot(), WORLDS["name-taken"]),
         "names-passed": Case(weakened_rules.ElectsWithoutNames(), WORLDS["name-of-old-elector"]),
         "name-ended": Case(weakened_rules.TombstoneDeletesNewerRecord(), WORLDS["name-used-again"]),
-        "end-stored": Case(weakened_rules.StoresNoTombstones(), WORLDS["name-ended"], (Invariant.RELEASED,)),
+        "end-stored": Case(
+            weakened_rules.StoresNoTombstones(), WORLDS["name-ended"], (Invariant.STAYS_RELEASED,)
+        ),
         "names-listed": Case(
-            weakened_rules.KeepsOutdatedRecords(), WORLDS["end-forgotten"], (Invariant.RELEASED,)
+            weakened_rules.KeepsOutdatedRecords(), WORLDS["end-forgotten"], (Invariant.STAYS_RELEASED,)
         ),
     }
 )

@@ -36,7 +36,7 @@ _SECOND_PROPOSER = World(
     crashes_max=1,
     grants_max=1,
     decisions_max=1,
-    beginning=("x crashes", "a proposes the removal of x", "b hears from a: promise"),
+    script=("x crashes", "a proposes the removal of x", "b hears from a: promise"),
 )
 """Members a and b successively propose to remove x, which may have made a grant that only b knows of."""
 
@@ -48,7 +48,7 @@ _CHAIN = World(
     grants_max=2,
     decisions_max=1,
     rounds_max=2,
-    beginning=(
+    script=(
         "x grants 0 to b",
         "b hears from x: 0",
         "x crashes",
@@ -66,7 +66,7 @@ _CRASHED_PROPOSER = World(
     proposers="bcd",
     grants_max=0,
     decisions_max=1,
-    beginning=(
+    script=(
         "x crashes",
         "d proposes the removal of x",
         *promise_steps("d", "bc"),
@@ -84,7 +84,7 @@ _ELECTORS = World(
     grants_max=1,
     decisions_max=1,
     rounds_max=1,
-    beginning=("n asks to be admitted", "a hears from n: admit me"),
+    script=("n asks to be admitted", "a hears from n: admit me"),
 )
 """n joins, and the electors that know of it may crash."""
 
@@ -99,7 +99,7 @@ _GROWING = World(
     rounds_max=1,
     grants_max=1,
     idle_decisions_max=1,
-    beginning=(
+    script=(
         "b asks to be admitted",
         "c asks to be admitted",
         SETTLE,
@@ -121,7 +121,7 @@ _PASSED_OVER = World(
     grants_max=0,
     decisions_max=1,
     idle_decisions_max=1,
-    beginning=(
+    script=(
         "n asks to be admitted",
         "a hears from n: admit me",
         "a proposes a decision",
@@ -142,7 +142,7 @@ _UNKNOWN_NEWCOMER = World(
     grants_max=0,
     decisions_max=1,
     idle_decisions_max=1,
-    beginning=(
+    script=(
         "m asks to be admitted",
         SETTLE,
         "n asks to be admitted",
@@ -167,7 +167,7 @@ _DUPLICATE_MESSAGES = World(
     crashes_max=1,
     grants_max=1,
     idle_decisions_max=1,
-    beginning=("b asks to be admitted", SETTLE),
+    script=("b asks to be admitted", SETTLE),
 )
 """b sends a proposal to the only elector, and its messages may arrive twice."""
 
@@ -179,7 +179,7 @@ _ABANDONED_DELETION = World(
     extents=(None, Range(0, 2)),
     crashes_max=0,
     decisions_max=1,
-    beginning=("a proposes no pool", *promise_steps("a", "b")),
+    script=("a proposes no pool", *promise_steps("a", "b")),
 )
 """
 Member a has accepted its own proposal to delete the pool, and may propose a larger pool before b accepts.
@@ -195,7 +195,7 @@ _REPEATED_DELETION = World(
     grants_max=1,
     decisions_max=1,
     idle_decisions_max=1,
-    beginning=(
+    script=(
         "a proposes no pool",
         *promise_steps("a", "bc"),
     ),
@@ -208,7 +208,7 @@ _BOTH_GROW = World(
     extents=(Range(0, 2),),
     crashes_max=0,
     decisions_max=1,
-    beginning=(
+    script=(
         "a proposes a pool of 0-1",
         *promise_steps("a", "b"),
         "b hears from a: accept",
@@ -221,7 +221,7 @@ Both members have accepted that a owns the pool's new address, but b may still p
 _MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=OperatorClaim.WRONG)
 """Operators may mistakenly try to remove a member that is running and reachable."""
 _PARTITIONED = World(
-    seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=OperatorClaim.APART
+    seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=OperatorClaim.PARTITIONED
 )
 """The two sides of a partition may remove each other."""
 _FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=OperatorClaim.FORCED)
@@ -241,7 +241,7 @@ _TWO_POOLS = replace(_FAULTLESS, proposers="ab", extents=(Range(0, 2),))
 
 _OUTVOTED = replace(
     _TWO_POOLS,
-    beginning=("a proposes a pool", *promise_steps("a", "c"), "a waits no longer", "b proposes a pool"),
+    script=("a proposes a pool", *promise_steps("a", "c"), "a waits no longer", "b proposes a pool"),
 )
 """Only a has accepted its own proposal, and b has started a higher ballot."""
 
@@ -253,7 +253,7 @@ _OWNER_UNREACHABLE = replace(
 _ALL_WITHHOLD = ("a proposes no pool", *promise_steps("a", "bc"), *promise_steps("a", "bc", asked=2))
 """The steps in which a proposes to delete the pool, and all members stop allocating from it."""
 
-_OWNER_LEFT_OUT = replace(_OWNER_UNREACHABLE, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
+_OWNER_LEFT_OUT = replace(_OWNER_UNREACHABLE, script=(*_ALL_WITHHOLD, "b hears from a: accept"))
 """A quorum has accepted the deletion of the pool. The owner, c, may receive another ballot first."""
 
 _EXCLUDED = replace(
@@ -270,7 +270,7 @@ _NEW_ELECTORS = _by_majority(
         crashes_max=1,
         grants_max=0,
         idle_decisions_max=1,
-        beginning=(
+        script=(
             *(f"{name} asks to be admitted" for name in "bcn"),
             SETTLE,
             "a proposes a decision",
@@ -289,7 +289,7 @@ _MISSED = _by_majority(
         extents=(None, Range(0, 1)),
         crashes_max=0,
         grants_max=1,
-        beginning=(
+        script=(
             "a grants 0 to b",
             "b hears from a: 0",
             *_ALL_WITHHOLD,
@@ -312,7 +312,7 @@ _LOST_MAJORITY = _by_majority(
         proposers="bcn",
         grants_max=0,
         extents=(Range(0, 2),),
-        beginning=(
+        script=(
             "n asks to be admitted",
             SETTLE,
             "c proposes a pool",
@@ -340,7 +340,7 @@ _UNKNOWN_DECISION = replace(
     _TWO_POOLS,
     proposers="ac",
     crashes_max=2,
-    beginning=(
+    script=(
         "a proposes a pool",
         *promise_steps("a", "b"),
         "a waits no longer",
@@ -353,21 +353,25 @@ _UNKNOWN_DECISION = replace(
 _NAMES = replace(_FAULTLESS, owners="c", users="ac", proposers="a", names=True)
 """Member a may take over the unused names of c, while c may start to use its name."""
 
-_NAMES_ASKED = ("a proposes to take the unused names of c", *promise_steps("a", "b"), "a waits no longer")
+_TAKEOVER_PROPOSED = (
+    "a proposes to take the unused names of c",
+    *promise_steps("a", "b"),
+    "a waits no longer",
+)
 """The steps in which a proposes to take over the unused names of c, and b promises."""
 
-_NAMES_TAKEN = (*promise_steps("a", "b", asked=2), "a waits no longer")
+_NAMES_LISTED = (*promise_steps("a", "b", asked=2), "a waits no longer")
 """The steps of the second round of that ballot, in which the electors list their names."""
 
 _NAME_CLAIMED = ("c claims 0", "c hears from c: store", "c hears from c: I have stored")
 """The steps in which c asks the electors to store the name 0, and stores it as one of those electors."""
 
-_NAME_TAKEN = replace(
+_NAME_MOVED = replace(
     _NAMES,
-    beginning=(
+    script=(
         *_NAME_CLAIMED,
-        *_NAMES_ASKED,
-        *_NAMES_TAKEN,
+        *_TAKEOVER_PROPOSED,
+        *_NAMES_LISTED,
         "b hears from a: accept",
         "a hears from b: I have accepted",
         "a claims 0",
@@ -382,7 +386,7 @@ A decision has moved a name to a after its former owner, c, had started to claim
 _NAME_USED_AGAIN = replace(
     _NAMES,
     grants_max=1,
-    beginning=(
+    script=(
         *_NAME_CLAIMED,
         "b hears from c: store",
         "c hears from b: I have stored",
@@ -392,12 +396,12 @@ _NAME_USED_AGAIN = replace(
         "b hears from c: store",
         "c hears from b: I have stored",
         "c allocates 0",
-        *_NAMES_ASKED,
+        *_TAKEOVER_PROPOSED,
     ),
 )
 """c has released a name and uses it again, while the tombstone from the release is still in flight."""
 
-_END_MISSED = (
+_TOMBSTONE_MISSED = (
     *_NAME_CLAIMED,
     "a hears from c: store",
     "c hears from a: I have stored",
@@ -408,15 +412,15 @@ _END_MISSED = (
 )
 """The steps in which c uses and releases a name, and a stores the name but misses its tombstone."""
 
-_NAME_ENDED = replace(_NAMES, beginning=(*_END_MISSED, *_NAMES_ASKED))
+_NAME_RELEASED = replace(_NAMES, script=(*_TOMBSTONE_MISSED, *_TAKEOVER_PROPOSED))
 """The elector a has missed the tombstone of a released name, and asks b for its list of names."""
 
-_END_FORGOTTEN = replace(
+_TOMBSTONE_DROPPED = replace(
     _NAMES,
     proposers="ab",
     decisions_max=2,
-    beginning=(
-        *_END_MISSED,
+    script=(
+        *_TOMBSTONE_MISSED,
         "b proposes to take the unused names of a",
         *promise_steps("b", "c"),
         "b waits no longer",
@@ -448,7 +452,7 @@ _NAME_OF_OLD_ELECTOR = _by_majority(
         crashes_max=0,
         grants_max=0,
         idle_decisions_max=1,
-        beginning=(
+        script=(
             "a asks to be admitted",
             "b asks to be admitted",
             SETTLE,
@@ -456,7 +460,7 @@ _NAME_OF_OLD_ELECTOR = _by_majority(
             "c allocates 0",
             "c proposes a decision",
             SETTLE,
-            *_NAMES_ASKED,
+            *_TAKEOVER_PROPOSED,
         ),
     )
 )
@@ -483,7 +487,7 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
             newcomers="bcn",
             owners="a",
             idle_decisions_max=2,
-            beginning=("b asks to be admitted", "c asks to be admitted", SETTLE),
+            script=("b asks to be admitted", "c asks to be admitted", SETTLE),
         ),
         "mistaken": _MISTAKEN,
         "apart": _PARTITIONED,
@@ -542,7 +546,7 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
             crashes_max=1,
             grants_max=2,
             decisions_max=1,
-            beginning=("x allocates 0",),
+            script=("x allocates 0",),
         ),
         "taken-up": _REPEATED_DELETION,
         "both-grow": _BOTH_GROW,
@@ -577,10 +581,10 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         "lost-majority": _LOST_MAJORITY,
         "unheard-of": _UNKNOWN_DECISION,
         "names": replace(_NAMES, users="abc", proposers="ab", crashes_max=1, grants_max=1, decisions_max=2),
-        "name-taken": _NAME_TAKEN,
+        "name-taken": _NAME_MOVED,
         "name-used-again": _NAME_USED_AGAIN,
-        "name-ended": _NAME_ENDED,
-        "end-forgotten": _END_FORGOTTEN,
+        "name-ended": _NAME_RELEASED,
+        "end-forgotten": _TOMBSTONE_DROPPED,
         "name-of-old-elector": _NAME_OF_OLD_ELECTOR,
         "upgrade": World(
             seeds="abx",

@@ -98,11 +98,11 @@ def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> I
         protected |= scene.running
     removable = [peer for peer in world.peers if peer not in protected]
     if member.proposal is not None:
-        for more in _subsets(removable):
-            if not member.proposal.fenced.issuperset(more):
+        for extra_victims in _subsets(removable):
+            if not member.proposal.fenced.issuperset(extra_victims):
                 yield (
-                    f"{me} is told that {format_names(more)} is gone too",
-                    partial(shell.widen, member, more),
+                    f"{me} is told that {format_names(extra_victims)} is gone too",
+                    partial(shell.widen, member, extra_victims),
                 )
         if member.proposal.asked < world.prepares_max:
             yield f"{me} asks again", partial(shell.repeat_prepare, member)
@@ -113,15 +113,17 @@ def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> I
     retired = frozenset(peer for peer in world.peers if peer.name in world.retiring)
     marks = frozenset(peer for peer in world.peers if peer.name in world.marked)
     kinds = (Proposal,) if acceptor.config.by_majority else world.unanimous
-    for what, wanted in _proposals(world, acceptor, scene, removable):
+    for description, request in _proposals(world, acceptor, scene, removable):
         for kind in kinds:
-            text = f"{me} proposes {what}{' as 0.1.0' if kind is OldProposal and len(kinds) > 1 else ''}"
+            text = (
+                f"{me} proposes {description}{' as 0.1.0' if kind is OldProposal and len(kinds) > 1 else ''}"
+            )
             yield (
                 text,
                 partial(
                     shell.begin,
                     member,
-                    replace(wanted, overdue_electors=crashed, retired=retired, marks=marks),
+                    replace(request, overdue_electors=crashed, retired=retired, marks=marks),
                     kind,
                 ),
             )
@@ -136,14 +138,14 @@ def _proposals(
     is_idle = acceptor.config.number < world.idle_decisions_max or bool(acceptor.config.closed)
     is_idle = is_idle or bool(acceptor.config.absent)
     for victims in _subsets(removable, at_least=int(not is_idle)):
-        wanted = DecisionRequest(
+        request = DecisionRequest(
             removes=frozenset(victims),
             forced=frozenset(victims) if world.claim is OperatorClaim.FORCED else frozenset(),
             survivors=None
-            if world.claim is OperatorClaim.APART
+            if world.claim is OperatorClaim.PARTITIONED
             else _names(scene.known_to_operators.difference(victims)),
         )
-        yield f"the removal of {format_names(victims)}" if victims else "a decision", wanted
+        yield f"the removal of {format_names(victims)}" if victims else "a decision", request
     if world.names:
         for owner in sorted(set(world.peers) - {acceptor.me}):
             yield (

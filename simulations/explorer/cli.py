@@ -84,14 +84,14 @@ def explore(
             for name, model in WORLDS.items()
             if world in {None, name}
         }
-    found = False
+    has_failed = False
     try:
         for name, case in cases.items():
-            found |= _explore_world(name, case, depth, states, walks, seed)
+            has_failed |= _explore_world(name, case, depth, states, walks, seed)
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         sys.exit(EXIT_INTERRUPTED)
-    sys.exit(EXIT_VIOLATED if found else EXIT_HELD)
+    sys.exit(EXIT_VIOLATED if has_failed else EXIT_HELD)
 
 
 def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, seed: int) -> bool:
@@ -105,26 +105,26 @@ def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, s
         return graph, Checker(graph, case.invariants)
 
     started_at = time.monotonic()
-    searched = breadth_first(*make(), depth, states, watch)
-    print(f"{name}: {_format_coverage(searched)}, {time.monotonic() - started_at:.1f} s", flush=True)
-    if searched.found is None and walks and not searched.is_exhaustive:
+    result = breadth_first(*make(), depth, states, watch)
+    print(f"{name}: {_format_coverage(result)}, {time.monotonic() - started_at:.1f} s", flush=True)
+    if result.counterexample is None and walks and not result.is_exhaustive:
         started_at = time.monotonic()
-        searched = walk(make, Random(seed), walks, _STEPS_MAX, watch)
-        walked = f"{searched.walks:,} walks of {searched.steps:,} steps in total"
+        result = walk(make, Random(seed), walks, _STEPS_MAX, watch)
+        walked = f"{result.walks:,} walks of {result.steps:,} steps in total"
         print(f"{name}: {walked}, {time.monotonic() - started_at:.1f} s", flush=True)
-    if searched.found is not None:
-        _print_counterexample(case, searched.found)
-    return searched.found is not None
+    if result.counterexample is not None:
+        _print_counterexample(case, result.counterexample)
+    return result.counterexample is not None
 
 
-def _format_coverage(searched: SearchResult) -> str:
-    extent = "exhaustive" if searched.is_exhaustive else f"including all within {searched.depth} steps"
-    return f"{searched.states:,} states, {extent}"
+def _format_coverage(result: SearchResult) -> str:
+    extent = "exhaustive" if result.is_exhaustive else f"including all within {result.depth} steps"
+    return f"{result.states:,} states, {extent}"
 
 
-def _print_counterexample(case: Case, found: Counterexample) -> None:
-    print(f"  {found.violation}:")
-    for label in case.world.beginning:
+def _print_counterexample(case: Case, counterexample: Counterexample) -> None:
+    print(f"  {counterexample.violation}:")
+    for label in case.world.script:
         print(f"     - {label}")
-    for number, label in enumerate(found.steps, start=1):
+    for number, label in enumerate(counterexample.steps, start=1):
         print(f"  {number:>4} {label}")

@@ -40,7 +40,7 @@ class Move(NamedTuple):
     """Whether the step is the arrival of a message."""
 
 
-class _Turn(NamedTuple):
+class _LocalStep(NamedTuple):
     """The effect of a step on one member: the number of its next state, and a mask of the messages sent."""
 
     label: str
@@ -70,14 +70,14 @@ class Graph:
         """A bit mask of the messages that any member can receive."""
         self._admission_requests = dict.fromkeys(self._peers, 0)
         """For each member, a bit mask of its admission requests."""
-        self._turn_cache: dict[tuple[int, int, Scene], list[_Turn]] = {}
-        self._spontaneous_cache: dict[tuple[int, Scene], list[_Turn]] = {}
-        self._arrival_cache: dict[tuple[int, int, Shell], _Turn] = {}
-        self.first: State = (tuple(map(self._member_number, world.members())), 0)
+        self._step_cache: dict[tuple[int, int, Scene], list[_LocalStep]] = {}
+        self._spontaneous_cache: dict[tuple[int, Scene], list[_LocalStep]] = {}
+        self._arrival_cache: dict[tuple[int, int, Shell], _LocalStep] = {}
+        self.initial: State = (tuple(map(self._member_number, world.members())), 0)
         """The initial state, after the world's scripted steps."""
-        for label in world.beginning:
-            self.first = (
-                self.deliver_all(self.first) if label == SETTLE else self.after_step(self.first, label)
+        for label in world.script:
+            self.initial = (
+                self.deliver_all(self.initial) if label == SETTLE else self.after_step(self.initial, label)
             )
 
     def moves(self, state: State) -> Iterator[Move]:
@@ -88,7 +88,7 @@ class Graph:
             if not self.members[number].is_running:
                 continue
             pending = sent & (self._inboxes[self._peers[index]] | self._broadcast)
-            for label, after, messages, arrival in self._member_turns(number, pending, scene):
+            for label, after, messages, arrival in self._local_steps(number, pending, scene):
                 if after != number or messages | sent != sent:
                     yield Move(
                         label, ((*members[:index], after, *members[index + 1 :]), sent | messages), arrival
@@ -105,13 +105,13 @@ class Graph:
         scene = self._scene(state)
         shell = self._shell(scene)
         running = [(index, number) for index, number in enumerate(members) if self.members[number].is_running]
-        arrivals: list[tuple[int, Callable[[], _Turn]]] = []
-        spontaneous: list[tuple[int, Callable[[], _Turn]]] = []
+        arrivals: list[tuple[int, Callable[[], _LocalStep]]] = []
+        spontaneous: list[tuple[int, Callable[[], _LocalStep]]] = []
         for index, number in running:
             pending = sent & (self._inboxes[self._peers[index]] | self._broadcast)
-            arrivals += [(index, partial(self._arrival_turn, number, bit, shell)) for bit in _bits(pending)]
+            arrivals += [(index, partial(self._arrival_step, number, bit, shell)) for bit in _bits(pending)]
             for label, step in choices(self.world, shell, self.members[number], scene):
-                spontaneous.append((index, partial(self._turn, number, label, step)))
+                spontaneous.append((index, partial(self._run_step, number, label, step)))
         rng.shuffle(arrivals)
         rng.shuffle(spontaneous)
         ordered = [*arrivals, *spontaneous] if rng.random() < arrivals_share else [*spontaneous, *arrivals]
@@ -157,63 +157,63 @@ class Graph:
             running |= member.alive << index
             admitted |= member.acceptor.admitted << index
             visible |= (member.alive and known) << index
-        found = self._scenes.get((running, admitted, visible))
-        if found is None:
-            found = Scene(*map(self._peers_in, (running, admitted, visible)))
-            self._scenes[running, admitted, visible] = found
-        return found
+        scene = self._scenes.get((running, admitted, visible))
+        if scene is None:
+            scene = Scene(*map(self._peers_in, (running, admitted, visible)))
+            self._scenes[running, admitted, visible] = scene
+        return scene
 
-    def _member_turns(self, number: int, pending: int, scene: Scene) -> list[_Turn]:
+    def _local_steps(self, number: int, pending: int, scene: Scene) -> list[_LocalStep]:
         """Returns the steps of a member state that have an effect, given a mask of receivable messages."""
         key = (number, pending, scene)
-        found = self._turn_cache.get(key)
-        if found is None:
-            found = [*self._spontaneous_turns(number, scene)]
+        local_steps = self._step_cache.get(key)
+        if local_steps is None:
+            local_steps = [*self._spontaneous_steps(number, scene)]
             for bit in _bits(pending):
-                turn = self._arrival_turn(number, bit, self._shell(scene))
-                if turn.after != number or turn.messages:
-                    found.append(turn)
-            self._turn_cache[key] = found
-        return found
+                local_step = self._arrival_step(number, bit, self._shell(scene))
+                if local_step.after != number or local_step.messages:
+                    local_steps.append(local_step)
+            self._step_cache[key] = local_steps
+        return local_steps
 
-    def _arrival_turn(self, number: int, message_number: int, shell: Shell) -> _Turn:
+    def _arrival_step(self, number: int, message_number: int, shell: Shell) -> _LocalStep:
         key = (number, message_number, shell)
-        found = self._arrival_cache.get(key)
-        if found is None:
+        local_step = self._arrival_cache.get(key)
+        if local_step is None:
             member, message = self.members[number], self.messages[message_number]
             label = arrival_label(member.me, message)
-            found = self._turn(number, label, partial(shell.receive, member, message), arrival=True)
-            self._arrival_cache[key] = found
-        return found
+            local_step = self._run_step(number, label, partial(shell.receive, member, message), arrival=True)
+            self._arrival_cache[key] = local_step
+        return local_step
 
-    def _spontaneous_turns(self, number: int, scene: Scene) -> list[_Turn]:
+    def _spontaneous_steps(self, number: int, scene: Scene) -> list[_LocalStep]:
         """Returns the steps that a member can take without receiving a message."""
         key = (number, scene)
-        found = self._spontaneous_cache.get(key)
-        if found is None:
+        local_steps = self._spontaneous_cache.get(key)
+        if local_steps is None:
             member = self.members[number]
             steps = choices(self.world, self._shell(scene), member, scene)
-            turns = [self._turn(number, label, step) for label, step in steps]
-            self._spontaneous_cache[key] = found = [
-                turn for turn in turns if turn.after != number or turn.messages
+            results = [self._run_step(number, label, step) for label, step in steps]
+            self._spontaneous_cache[key] = local_steps = [
+                local_step for local_step in results if local_step.after != number or local_step.messages
             ]
-        return found
+        return local_steps
 
-    def _turn(
+    def _run_step(
         self, number: int, label: str, step: Callable[[], Step | None], *, arrival: bool = False
-    ) -> _Turn:
+    ) -> _LocalStep:
         """Executes a step and interns its results. A failed assertion is recorded in the member's state."""
         try:
             result = step()
         except AssertionError as error:
-            result = replace(self.members[number], broken=str(error)), ()
+            result = replace(self.members[number], failed_assertion=str(error)), ()
         if result is None:
-            return _Turn(label, number, 0, arrival)
+            return _LocalStep(label, number, 0, arrival)
         after, messages = result
         bits = 0
         for message in messages:
             bits |= 1 << self._message_number(message)
-        return _Turn(label, self._member_number(after), bits, arrival)
+        return _LocalStep(label, self._member_number(after), bits, arrival)
 
     def _shell(self, scene: Scene) -> Shell:
         """
@@ -223,14 +223,14 @@ class Graph:
         other worlds share one shell.
         """
         reachable = scene.running if self.world.claim is OperatorClaim.WRONG else frozenset[Peer]()
-        found = self._shells.get(reachable)
-        if found is None:
+        shell = self._shells.get(reachable)
+        if shell is None:
             world = self.world
-            found = Shell(
+            shell = Shell(
                 self._rules, reachable, world.leavers, world.names, obeys_absences=bool(world.marked)
             )
-            self._shells[reachable] = found
-        return found
+            self._shells[reachable] = shell
+        return shell
 
     def _peers_in(self, bits: int) -> frozenset[Peer]:
         return frozenset(peer for index, peer in enumerate(self._peers) if bits >> index & 1)
@@ -238,23 +238,23 @@ class Graph:
     def _member_number(self, member: Member) -> int:
         """Interns a member state, and returns its number."""
         key = _key(member)
-        found = self._member_numbers.setdefault(key, len(self.members))
-        if found == len(self.members):
+        number = self._member_numbers.setdefault(key, len(self.members))
+        if number == len(self.members):
             self.members.append(member)
-        return found
+        return number
 
     def _message_number(self, message: SentMessage) -> int:
         """Interns a message, and returns its bit position."""
-        found = self._message_numbers.setdefault(message, len(self.messages))
-        if found == len(self.messages):
+        number = self._message_numbers.setdefault(message, len(self.messages))
+        if number == len(self.messages):
             self.messages.append(message)
             if message.to is None:
-                self._broadcast |= 1 << found
+                self._broadcast |= 1 << number
             elif message.to in self._inboxes:
-                self._inboxes[message.to] |= 1 << found
+                self._inboxes[message.to] |= 1 << number
             if isinstance(message.content, AdmissionRequest):
-                self._admission_requests[message.sender] |= 1 << found
-        return found
+                self._admission_requests[message.sender] |= 1 << number
+        return number
 
 
 def _bits(bits: int) -> Iterator[int]:

@@ -43,28 +43,28 @@ class Invariant(Enum):
     """
     NOTHING_LOST = "nothing lost"
     """Once all crashed members are removed, running members own all addresses of the pool."""
-    INSIDE = "inside"
+    INSIDE_POOL = "inside"
     """No address outside the pool is in use or has an owner, and no excluded address is in use."""
     ONE_TOKEN = "one token"  # noqa: S105  # not a password
     """If two rings have the same token for an address, they also have the same owner for it."""
     AGREEMENT = "agreement"
     """Members that know the same number of decisions have the same configuration."""
-    LATEST = "latest"
+    REMOVED_IS_BEHIND = "latest"
     """
     A removed member that returns cannot appear to have the latest configuration.
 
     Until it learns of its removal, the number of its last decision must therefore be lower than the number of
     the decision that removed it.
     """
-    ADMITTED = "enrolled"
+    ELECTORS_KNOW_MEMBERS = "enrolled"
     """
     While the running electors form a quorum, at least one of them knows each admitted member.
 
     A removal could otherwise overlook a member that has received addresses from the removed one.
     """
-    RELEASED = "released"
+    STAYS_RELEASED = "released"
     """Once a quorum has confirmed the release of a name, no later ballot lists the name as in use."""
-    CALLED_GONE = "called gone"
+    STOPS_ONLY_IF_REMOVED = "called gone"
     """A member shuts itself down only if some member is removing it or has removed it."""
 
 
@@ -86,19 +86,22 @@ class Checker:
         checks = {
             Invariant.ONE_OWNER: self._check_one_owner,
             Invariant.NOTHING_LOST: self._check_nothing_lost,
-            Invariant.INSIDE: self._check_inside,
+            Invariant.INSIDE_POOL: self._check_inside_pool,
             Invariant.ONE_TOKEN: self._check_one_token,
             Invariant.AGREEMENT: self._check_agreement,
-            Invariant.LATEST: self._check_latest,
-            Invariant.ADMITTED: self._check_admitted,
-            Invariant.RELEASED: self._check_released,
-            Invariant.CALLED_GONE: self._check_stopped,
+            Invariant.REMOVED_IS_BEHIND: self._check_removed_is_behind,
+            Invariant.ELECTORS_KNOW_MEMBERS: self._check_electors_know_members,
+            Invariant.STAYS_RELEASED: self._check_stays_released,
+            Invariant.STOPS_ONLY_IF_REMOVED: self._check_stops_only_if_removed,
         }
-        applicable = {OperatorClaim.FORCED: {Invariant.ONE_OWNER}, OperatorClaim.APART: {Invariant.AGREEMENT}}
-        wanted = applicable.get(graph.world.claim, set(Invariant)).intersection(invariants)
+        applicable = {
+            OperatorClaim.FORCED: {Invariant.ONE_OWNER},
+            OperatorClaim.PARTITIONED: {Invariant.AGREEMENT},
+        }
+        enabled = applicable.get(graph.world.claim, set(Invariant)).intersection(invariants)
         self._checks = [
             self._check_assertions,
-            *(check for invariant, check in checks.items() if invariant in wanted),
+            *(check for invariant, check in checks.items() if invariant in enabled),
         ]
         self._passed: set[tuple[int, ...]] = set()
         """The combinations of member states that have already passed all checks."""
@@ -108,14 +111,18 @@ class Checker:
         if state[0] in self._passed:
             return ""
         members = self._graph.members_in(state)
-        found = next((violation for check in self._checks if (violation := check(members))), "")
-        if not found:
+        description = next((violation for check in self._checks if (violation := check(members))), "")
+        if not description:
             self._passed.add(state[0])
-        return found
+        return description
 
     def _check_assertions(self, members: Sequence[Member]) -> str:
         return next(
-            (f"{member.me.name} fails an assertion: {member.broken}" for member in members if member.broken),
+            (
+                f"{member.me.name} fails an assertion: {member.failed_assertion}"
+                for member in members
+                if member.failed_assertion
+            ),
             "",
         )
 
@@ -137,14 +144,14 @@ class Checker:
         for user in (member for member in members if member.is_running):
             later = (other for other in members if other.acceptor.config.number > user.acceptor.config.number)
             for other in later:
-                if taken := user.used.intersection(other.owned()):
+                if contested := user.used.intersection(other.owned()):
                     return (
-                        f"{min(taken)} has two owners: {user.me.name} uses it, and {other.me.name} has "
+                        f"{min(contested)} has two owners: {user.me.name} uses it, and {other.me.name} has "
                         "received it"
                     )
         return ""
 
-    def _check_released(self, members: Sequence[Member]) -> str:
+    def _check_stays_released(self, members: Sequence[Member]) -> str:
         """Checks that no proposal lists a name whose release a quorum has confirmed."""
         for proposer in members:
             proposal = proposer.proposal
@@ -162,35 +169,35 @@ class Checker:
         removed = {past.peer for member in running for past in member.acceptor.config.removed}
         if not running or not gone <= removed:
             return ""
-        known = EMPTY
+        merged_ring = EMPTY
         for member in running:
-            known = merge(known, member.ring).ring
-        domain = _domain(_latest(running))
+            merged_ring = merge(merged_ring, member.ring).ring
+        domain = _pool_ranges(_best_informed(running))
         # A member that is marked as absent takes no part in a removal, so the removal misses any addresses
         # that this member had transferred to the removed one. The next decision reclaims those addresses, so
         # they do not count as lost.
         world = self._graph.world
-        runs = (run for addresses in domain for run in known.within(addresses) if run.owner in gone)
+        runs = (run for addresses in domain for run in merged_ring.within(addresses) if run.owner in gone)
         lost = next(
             (run for run in runs if {run.author.name, world.owners[0]}.isdisjoint(world.marked)), None
         )
         if lost is not None:
             return f"{lost.start} is lost: its owner {lost.owner.name} was removed"
-        unowned = subtract(domain, [Range(run.start, run.stop) for run in known])
+        unowned = subtract(domain, [Range(run.start, run.stop) for run in merged_ring])
         return f"{unowned[0].start} is lost: it has no owner" if unowned else ""
 
-    def _check_inside(self, members: Sequence[Member]) -> str:
+    def _check_inside_pool(self, members: Sequence[Member]) -> str:
         """Checks that no address is in use or owned outside the pool, and that no excluded one is in use."""
         running = [member for member in members if member.is_running]
-        latest = _domain(_latest(running)) if running else ()
+        pool_ranges = _pool_ranges(_best_informed(running)) if running else ()
         for member in running:
             for used in sorted(member.in_use):
-                if not any(used in addresses for addresses in latest):
+                if not any(used in addresses for addresses in pool_ranges):
                     return f"{used} is in use at {member.me.name}, and in no pool"
-            if excluded := sorted(filter(_latest(running).excludes, member.in_use)):
+            if excluded := sorted(filter(_best_informed(running).excludes, member.in_use)):
                 return f"{excluded[0]} is in use at {member.me.name}, and excluded"
-            known = [Range(run.start, run.stop) for run in member.ring]
-            outside = subtract(known, _domain(member))
+            owned_ranges = [Range(run.start, run.stop) for run in member.ring]
+            outside = subtract(owned_ranges, _pool_ranges(member))
             if outside:
                 return f"{member.me.name} knows an owner of {outside[0].start}, which is in no pool"
         return ""
@@ -198,7 +205,7 @@ class Checker:
     def _check_one_token(self, members: Sequence[Member]) -> str:
         """Checks that all rings agree on the owner that belongs to each token of an address."""
         first_seen: dict[tuple[int, Token], Member] = {}
-        for member in _in_one_history(members):
+        for member in _comparable_members(members):
             for run in member.ring:
                 for address in range(run.start, run.stop):
                     other = first_seen.setdefault((address, run.token), member)
@@ -210,7 +217,7 @@ class Checker:
 
     def _check_agreement(self, members: Sequence[Member]) -> str:
         """Checks that members with the same last decision number have the same configuration."""
-        members = _in_one_history(members)
+        members = _comparable_members(members)
         configs = {member.acceptor.config.number: member for member in members}
         for member in members:
             other = configs[member.acceptor.config.number]
@@ -218,10 +225,8 @@ class Checker:
                 return f"{member.me.name} and {other.me.name} disagree about what was decided"
         return ""
 
-    def _check_latest(self, members: Sequence[Member]) -> str:
-        """
-        Checks that a member that is unaware of its removal has a lower decision number than the removal.
-        """
+    def _check_removed_is_behind(self, members: Sequence[Member]) -> str:
+        """Checks that some running elector knows each admitted member, if the electors have a quorum."""
         configs = {member.me: member.acceptor.config for member in members}
         for member in members:
             for number, peer in member.acceptor.config.removed:
@@ -235,22 +240,23 @@ class Checker:
                     )
         return ""
 
-    def _check_admitted(self, members: Sequence[Member]) -> str:
+    def _check_electors_know_members(self, members: Sequence[Member]) -> str:
         """Checks that each admitted member is known to a running elector, if those electors form a quorum."""
         running = [member for member in members if member.is_running]
         if not running:
             return ""
-        electors = _latest(running).acceptor.electors
+        electors = _best_informed(running).acceptor.electors
         remaining = [member for member in running if member.me in electors]
         if not RULES.electors_suffice(electors.difference(member.me for member in remaining), electors):
             return ""
-        known = {peer for member in remaining for peer in member.acceptor.roster}
+        known_members = {peer for member in remaining for peer in member.acceptor.roster}
         overlooked = next(
-            (member for member in running if member.acceptor.admitted and member.me not in known), None
+            (member for member in running if member.acceptor.admitted and member.me not in known_members),
+            None,
         )
         return f"{overlooked.me.name} is admitted, and no elector knows it" if overlooked else ""
 
-    def _check_stopped(self, members: Sequence[Member]) -> str:
+    def _check_stops_only_if_removed(self, members: Sequence[Member]) -> str:
         """Checks that every member that has shut itself down is removed or being removed."""
         for member in members:
             if member.stopped and not self._is_fenced(member, members):
@@ -265,7 +271,7 @@ class Checker:
         )
 
 
-def _in_one_history(members: Sequence[Member]) -> Sequence[Member]:
+def _comparable_members(members: Sequence[Member]) -> Sequence[Member]:
     """
     Returns the members whose rings and configurations must be consistent with each other.
 
@@ -276,11 +282,11 @@ def _in_one_history(members: Sequence[Member]) -> Sequence[Member]:
     return [member for member in members if member.is_running] if has_skipped else members
 
 
-def _latest(members: Sequence[Member]) -> Member:
+def _best_informed(members: Sequence[Member]) -> Member:
     """Returns the member that knows the most decisions."""
     return max(members, key=lambda member: member.acceptor.config.number)
 
 
-def _domain(member: Member) -> tuple[Range, ...]:
+def _pool_ranges(member: Member) -> tuple[Range, ...]:
     """Returns the address ranges of the pools that a member knows."""
     return pool_index(member.acceptor.pools).whole(RING)

@@ -94,7 +94,7 @@ class Member:
     """The name records and tombstones that the member stores as an elector."""
     stored_by: frozenset[tuple[int, Peer]] = frozenset()
     """The electors' confirmations of the member's name requests, as (request number, elector)."""
-    broken: str = ""
+    failed_assertion: str = ""
     """The message of the assertion that has failed in the daemon's code, or an empty string."""
 
     @property
@@ -105,7 +105,7 @@ class Member:
     @property
     def is_running(self) -> bool:
         """Whether the member is running, and so can take steps."""
-        return self.alive and not self.stopped and not self.broken
+        return self.alive and not self.stopped and not self.failed_assertion
 
     def owned(self) -> Iterator[int]:
         """Yields the addresses that the member owns according to its own ring, unless it is not running."""

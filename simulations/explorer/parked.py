@@ -60,18 +60,18 @@ PARKED = World(
     decisions_max=3,
     idle_decisions_max=1,
     by_majority=True,
-    beginning=_MARKED,
+    script=_MARKED,
 )
 """x owns the only address, and does not know yet that p is marked as absent."""
 
 RENEWED = replace(
     PARKED,
-    beginning=(*_MARKED, *_catch_up_steps("x"), "x renews its tokens", "a hears from x: 0"),
+    script=(*_MARKED, *_catch_up_steps("x"), "x renews its tokens", "a hears from x: 0"),
     proposers="ap",
 )
 """The owner, x, has renewed its token. p may propose a decision, which clears its mark."""
 
-MARK_UNKNOWN = replace(PARKED, beginning=(*_MARKED, "x grants 0 to p", "p hears from x: 0", "x crashes"))
+MARK_UNKNOWN = replace(PARKED, script=(*_MARKED, "x grants 0 to p", "p hears from x: 0", "x crashes"))
 """x has granted its address to p without knowing of the mark, and has crashed. Only p knows of the grant."""
 
 MARK_KNOWN = replace(
@@ -79,7 +79,7 @@ MARK_KNOWN = replace(
     proposers="a",
     receivers="p",
     decisions_max=2,
-    beginning=(*RENEWED.beginning, "b hears from x: 0", *_catch_up_steps("p")),
+    script=(*RENEWED.script, "b hears from x: 0", *_catch_up_steps("p")),
 )
 """All members know of the mark, and p is the only possible receiver of a grant."""
 
@@ -91,7 +91,7 @@ THIRD_NODE = replace(
     grants_max=3,
     receivers="py",
     decisions_max=2,
-    beginning=(
+    script=(
         "a proposes a decision",
         *promise_steps("a", "bc"),
         *_decision_steps("a", "bc"),
@@ -109,7 +109,7 @@ LATE_GRANT = replace(
     PARKED,
     owners="p",
     receivers="bx",
-    beginning=(
+    script=(
         "p grants 0 to x",
         "x hears from p: 0",
         "x grants 0 to b",

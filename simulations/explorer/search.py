@@ -49,7 +49,7 @@ class SearchResult:
     walks: int = 0
     steps: int = 0
     """The total number of steps in all walks."""
-    found: Counterexample | None = None
+    counterexample: Counterexample | None = None
 
 
 def _ignore_progress(_progress: str) -> None:
@@ -60,9 +60,9 @@ def breadth_first(
     graph: Graph, checker: Checker, depth: int, states_max: int, watch: Watch = _ignore_progress
 ) -> SearchResult:
     """Searches for the shortest counterexample, up to `depth` steps and about `states_max` states."""
-    parents: dict[State, State | None] = {graph.first: None}
-    level, reached = [graph.first], 0
-    violation = checker.violation(graph.first)
+    parents: dict[State, State | None] = {graph.initial: None}
+    level, reached = [graph.initial], 0
+    violation = checker.violation(graph.initial)
     while level and reached < depth and len(parents) <= states_max and not violation:
         next_level: list[State] = []
         for move, before in ((move, state) for state in level for move in graph.moves(state)):
@@ -74,7 +74,7 @@ def breadth_first(
                 return SearchResult(
                     len(parents),
                     reached,
-                    found=Counterexample(violation, _path_to(graph, parents, move.after)),
+                    counterexample=Counterexample(violation, _path_to(graph, parents, move.after)),
                 )
             next_level.append(move.after)
             if len(parents) > states_max:
@@ -115,7 +115,7 @@ def walk(
     for number in range(walks):
         if number % _WALKS_PER_GRAPH == 0:
             graph, checker = make()
-        state, labels = graph.first, list[str]()
+        state, labels = graph.initial, list[str]()
         while (
             len(labels) < steps_max and (move := graph.random_move(state, rng, _ARRIVALS_SHARE)) is not None
         ):
@@ -123,7 +123,9 @@ def walk(
             labels.append(move.label)
             steps += 1
             if checker.violation(state):
-                return SearchResult(walks=number + 1, steps=steps, found=shorten(graph, checker, labels))
+                return SearchResult(
+                    walks=number + 1, steps=steps, counterexample=shorten(graph, checker, labels)
+                )
         if number % _WALKS_PER_GRAPH == _WALKS_PER_GRAPH - 1:
             watch(f"{number + 1:,} walks of {steps:,} steps")
     return SearchResult(walks=walks, steps=steps)
@@ -138,7 +140,7 @@ def shorten(graph: Graph, checker: Checker, labels: Sequence[str]) -> Counterexa
         fewer = _replay(graph, checker, [*best[:index], *best[index + 1 :]])
         if fewer is not None:
             best, index = fewer, len(fewer)
-    state = graph.first
+    state = graph.initial
     for step in best:
         state = graph.after_step(state, step)
     return Counterexample(checker.violation(state), tuple(best))
@@ -150,7 +152,7 @@ def _replay(graph: Graph, checker: Checker, labels: Sequence[str]) -> list[str] 
 
     Returns the executed steps up to the first violation, or None if no violation occurs.
     """
-    state, executed = graph.first, list[str]()
+    state, executed = graph.initial, list[str]()
     for label in labels:
         move = next((move for move in graph.moves(state) if move.label == label), None)
         if move is None:

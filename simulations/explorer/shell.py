@@ -177,7 +177,11 @@ class Shell:
         )
 
     def begin(
-        self, member: Member, wanted: DecisionRequest, kind: type[Proposal], more: Collection[Peer] = ()
+        self,
+        member: Member,
+        request: DecisionRequest,
+        kind: type[Proposal],
+        extra_fenced: Collection[Peer] = (),
     ) -> Step | None:
         """Starts a ballot whose round is higher than any round that the member knows."""
         if not member.is_running or not member.acceptor.admitted:
@@ -185,28 +189,28 @@ class Shell:
         promised = member.acceptor.promised
         ballot_round = 1 if promised is None else promised.round + 1
         if self.rules.electors_suffice(
-            wanted.removes.union(member.acceptor.fenced, more), member.acceptor.config.electors
+            request.removes.union(member.acceptor.fenced, extra_fenced), member.acceptor.config.electors
         ):
-            wanted = replace(wanted, survivors=None)  # a quorum remains, so no list is needed
+            request = replace(request, survivors=None)  # a quorum remains, so no list is needed
         if self.has_names:
             whole = RingRanges(RING, pool_index(member.acceptor.pools).whole(RING))
-            wanted = replace(wanted, name_space=(whole,))
-        proposal = kind.begin(member.acceptor, {RING: member.ring}, wanted, ballot_round, more)
+            request = replace(request, name_space=(whole,))
+        proposal = kind.begin(member.acceptor, {RING: member.ring}, request, ballot_round, extra_fenced)
         if member.me in proposal.fenced:
             return None
-        survivors = (Peer(name, member.me.incarnation) for name in sorted(wanted.survivors or ()))
+        survivors = (Peer(name, member.me.incarnation) for name in sorted(request.survivors or ()))
         return self._send_prepare(member, proposal.with_survivors(survivors).with_withholding_postponed())
 
-    def widen(self, member: Member, more: Collection[Peer]) -> Step | None:
+    def widen(self, member: Member, extra_fenced: Collection[Peer]) -> Step | None:
         """Adds members to the removal in progress, in a new ballot if the rules require one."""
         proposal = member.proposal
         if not member.is_running or proposal is None:
             return None
-        fenced = proposal.fenced.union(more)
-        wanted = replace(proposal.request, removes=proposal.request.removes.union(more))
+        fenced = proposal.fenced.union(extra_fenced)
+        request = replace(proposal.request, removes=proposal.request.removes.union(extra_fenced))
         if not self.rules.fits_ballot(proposal.fenced, fenced):
-            return self.begin(member, wanted, type(proposal), fenced)
-        wider = replace(proposal, fenced=fenced, participants=proposal.participants - fenced, request=wanted)
+            return self.begin(member, request, type(proposal), fenced)
+        wider = replace(proposal, fenced=fenced, participants=proposal.participants - fenced, request=request)
         return None if wider == proposal else self._continue(member, wider)
 
     def repeat_prepare(self, member: Member) -> Step | None:
@@ -222,7 +226,7 @@ class Shell:
         proposal = member.proposal
         if not member.is_running or proposal is None or not proposal.is_promised(self.rules):
             return None
-        return self._continue(member, proposal, is_patient=False)
+        return self._continue(member, proposal, wait_for_all=False)
 
     # Message handlers
 
@@ -260,8 +264,8 @@ class Shell:
                 return self._count_vote(member, sender, number), ()
             case ConfigShare(config) if config.number > member.acceptor.config.number:
                 return self._learn_config(member, config)
-            case RemovalNotice(closed):
-                return self._notify(member, closed), ()
+            case RemovalNotice(removed):
+                return self._notify(member, removed), ()
         return member, ()
 
     def _receive_transfer(self, member: Member, sender: Peer, content: Ownership | Grant | GrantAck) -> Step:
@@ -284,11 +288,11 @@ class Shell:
         if member.withholds(run.start):
             return member, ()
         member = self._merge(member, received.runs)
-        held = member.ring.at(run.start)
-        if held is None or held.token < run.token:
+        current_run = member.ring.at(run.start)
+        if current_run is None or current_run.token < run.token:
             return member, ()  # the ring has rejected the statement, at least for now
         messages: tuple[SentMessage, ...] = ()
-        if held.token == run.token:
+        if current_run.token == run.token:
             member = replace(member, used=member.used | {run.start})
             member, messages = self._publish(
                 member, grant(member.ring, Range(run.start, run.stop), member.me, member.me)
@@ -307,13 +311,11 @@ class Shell:
         if declined is not None:
             return member, (*messages, *self._decline(member, sender, declined))
         member = replace(member, acceptor=acceptor)
-        closures = (
-            SentMessage(member.me, fenced, RemovalNotice(content.fenced)) for fenced in content.fenced
-        )
+        notices = (SentMessage(member.me, fenced, RemovalNotice(content.fenced)) for fenced in content.fenced)
         return member, (
             *messages,
             SentMessage(member.me, sender, self._build_promise(member, content)),
-            *closures,
+            *notices,
         )
 
     def _build_promise(self, member: Member, prepare: Prepare) -> Promise:
@@ -346,11 +348,11 @@ class Shell:
     def _receive_declined(self, member: Member, content: Declined) -> Step:
         """Handles a rejected ballot. If the acceptor has fenced further members, they are removed as well."""
         proposal = member.proposal
-        known = proposal is not None and (proposal.number, proposal.ballot) == (
+        is_current = proposal is not None and (proposal.number, proposal.ballot) == (
             content.number,
             content.ballot,
         )
-        if proposal is None or not known or content.why is not Objection.CLOSED:
+        if proposal is None or not is_current or content.why is not Objection.CLOSED:
             return member, ()
         if self.rules.fits_ballot(proposal.fenced, content.fenced):
             return member, ()
@@ -416,12 +418,12 @@ class Shell:
             return replace(member, acceptor=member.acceptor.admit(), admitted_by=frozenset())
         return replace(member, admitted_by=voters)
 
-    def _notify(self, member: Member, closed: Collection[Peer]) -> Member:
+    def _notify(self, member: Member, removed: Collection[Peer]) -> Member:
         """Tells a member which members are removed. If it is one of them, it may have to stop."""
         return replace(
             member,
-            is_notified=member.me in closed or member.is_notified,
-            stopped=self.rules.must_stop(member.me, closed) or member.stopped,
+            is_notified=member.me in removed or member.is_notified,
+            stopped=self.rules.must_stop(member.me, removed) or member.stopped,
         )
 
     # Proposer
@@ -437,7 +439,7 @@ class Shell:
         member = replace(member, acceptor=acceptor)
         return self._continue(member, proposal.add_promise(member.me, self._build_promise(member, prepare)))
 
-    def _continue(self, member: Member, proposal: Proposal, *, is_patient: bool = True) -> Step:
+    def _continue(self, member: Member, proposal: Proposal, *, wait_for_all: bool = True) -> Step:
         """
         Advances a proposal as far as the replies so far allow.
 
@@ -446,14 +448,14 @@ class Shell:
         """
         if proposal.number != member.acceptor.config.number + 1 or proposal.is_overtaken(member.acceptor):
             return replace(member, proposal=None), ()  # another member has completed it or taken it over
-        if proposal.is_promised(self.rules) and (not is_patient or proposal.all_promised(self.rules)):
-            more = proposal.with_next_round(self.rules)
-            if more is not None:
-                return self._send_prepare(member, more)
+        if proposal.is_promised(self.rules) and (not wait_for_all or proposal.all_promised(self.rules)):
+            next_round = proposal.with_next_round(self.rules)
+            if next_round is not None:
+                return self._send_prepare(member, next_round)
             waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
             if not proposal.survivors_problem(self.rules) and not waits:
-                if (more := proposal.with_names_round(self.rules)) is not None:
-                    return self._send_prepare(member, more)
+                if (next_round := proposal.with_names_round(self.rules)) is not None:
+                    return self._send_prepare(member, next_round)
                 return self._propose(member, proposal.with_command({RING: member.ring}, self.rules))
         if proposal.is_decided(self.rules):
             return self._complete(member, proposal.ballot if member.acceptor.config.by_majority else None)
@@ -471,15 +473,13 @@ class Shell:
         if declined is not None:
             return replace(member, proposal=None), ()
         member, messages = self._apply_accepted(replace(member, acceptor=acceptor), request)
-        member, more = self._continue(member, proposal.add_accepted(member.me))
-        return member, (*messages, *more)
+        member, more_messages = self._continue(member, proposal.add_accepted(member.me))
+        return member, (*messages, *more_messages)
 
     # Decisions
 
     def _apply_accepted(self, member: Member, request: Accept) -> Step:
-        """
-        Updates a member that has just accepted a proposal, which must not take effect until it is decided.
-        """
+        """Updates a member that has accepted a proposal, which takes effect only once it is decided."""
         member = names.after_accept(member, request, self.rules)
         takes_effect = self.rules.takes_effect(complete=False)
         return self._install(member, request.command.statements if takes_effect else ())
@@ -498,8 +498,8 @@ class Shell:
             SentMessage(member.me, None, Decided(member.acceptor.config.number, ballot)),
         )
         if self.rules.takes_effect(complete=True):
-            member, more = self._install(member, command.statements)
-            messages += more
+            member, more_messages = self._install(member, command.statements)
+            messages += more_messages
         return member, messages
 
     def _install(self, member: Member, decided: Iterable[RingRuns]) -> Step:

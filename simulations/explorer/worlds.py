@@ -33,7 +33,7 @@ class OperatorClaim(Enum):
     """Operators may try to remove any member by mistake, but running members are still reachable."""
     FORCED = "forced"
     """Operators may force the removal of any member."""
-    APART = "apart"
+    PARTITIONED = "apart"
     """Operators may remove any unreachable member, so the two sides of a partition may remove each other."""
 
 
@@ -93,7 +93,7 @@ class World:
     """
     unanimous: tuple[type[Proposal], ...] = (OldProposal,)
     """The kinds of ballot that proposers may start while decisions must be unanimous."""
-    beginning: tuple[str, ...] = ()
+    script: tuple[str, ...] = ()
     """
     The steps that are executed before the search starts.
 
@@ -122,7 +122,7 @@ class World:
 
 
 SETTLE = "everything arrives"
-"""A step in `World.beginning` that delivers all messages, in a fixed order, until nothing changes."""
+"""A step in `World.script` that delivers all messages, in a fixed order, until nothing changes."""
 
 
 def promise_steps(proposer: str, members: str, asked: int = 1) -> tuple[str, ...]:

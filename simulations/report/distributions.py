@@ -82,13 +82,13 @@ def _bins(seconds: float) -> float:
     return math.log10(max(seconds, SHORTEST_S)) * BINS_PER_DECADE
 
 
-def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ident: str) -> Markup:
+def draw_convergences(times_s: Sequence[float], percentiles: Mapping[str, float], ident: str) -> Markup:
     """
     Draws a histogram and the cumulative distribution of the times that the daemons needed to converge.
 
     Args:
         times_s: The convergence times in seconds, in any order.
-        shares: Their `p50`, `p99` and `max` in seconds, as in `Outcome.convergence_seconds`.
+        percentiles: Their `p50`, `p99` and `max` in seconds, as in `Outcome.convergence_seconds`.
         ident: An element ID that is unique within the page.
     """
     periods = noun(len(times_s), "period of disagreement", "periods of disagreement")
@@ -98,16 +98,16 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
         return el("figure", el("figcaption", el("b", title)), note)
     axis = LogAxis.of(times_s)
     ordered = sorted(max(seconds, SHORTEST_S) for seconds in times_s)
-    bars, scale = _histogram(ordered, axis)
-    named = [(name, shares[name]) for name in ("p50", "p99", "max") if name in shares]
+    bars, scale = _draw_histogram(ordered, axis)
+    named = [(name, percentiles[name]) for name in ("p50", "p99", "max") if name in percentiles]
     area = Area(
         ident=ident,
         title=title,
         text=f"{periods}; {', '.join(f'{name} {duration(seconds)}' for name, seconds in named)}.",
         height_px=HEIGHT_PX,
         ticks=axis.ticks,
-        stretched=many([bars, shape(_distribution(ordered, axis), "line-ecdf")]),
-        upright=many(_quantile(name, seconds, axis, row) for row, (name, seconds) in enumerate(named)),
+        stretched=many([bars, shape(_distribution_path(ordered, axis), "line-ecdf")]),
+        upright=many(_draw_quantile(name, seconds, axis, row) for row, (name, seconds) in enumerate(named)),
         values=grid_lines(scale),
         kind="spread",
     )
@@ -121,7 +121,7 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
     return el("figure", el("figcaption", el("b", title), " ", el("span", periods), legend), draw(area))
 
 
-def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
+def _draw_histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
     """Draws the histogram of sorted times, and returns it with the scale of its y axis."""
     edges = axis.edges
     below = [0, *(bisect_right(ordered, edge * (1 + 1e-9)) for edge in edges[1:])]
@@ -129,7 +129,7 @@ def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
     # Leave room above the columns for the quantile labels.
     scale = scale_for([max(counts) * 1.3], HEIGHT_PX)
     bars = many(
-        _column(
+        _draw_column(
             axis.x(low),
             axis.x(high),
             scale.y(number),
@@ -142,7 +142,7 @@ def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
     return bars, scale
 
 
-def _distribution(ordered: Sequence[float], axis: LogAxis) -> str:
+def _distribution_path(ordered: Sequence[float], axis: LogAxis) -> str:
     """Returns the SVG path of the cumulative distribution, which rises from the bottom to the top."""
     path = [f"M0 {HEIGHT_PX}"]
     x = 0
@@ -154,7 +154,7 @@ def _distribution(ordered: Sequence[float], axis: LogAxis) -> str:
     return "".join(path) + (f"H{WIDTH}" if x < WIDTH else "")
 
 
-def _quantile(name: str, seconds: float, axis: LogAxis, row: int) -> Markup:
+def _draw_quantile(name: str, seconds: float, axis: LogAxis, row: int) -> Markup:
     """Draws a labelled vertical line for a quantile. Each `row` puts the label one line further down."""
     share = axis.share(seconds)
     x = percent(share)
@@ -170,7 +170,7 @@ def _quantile(name: str, seconds: float, axis: LogAxis, row: int) -> Markup:
     return many([el("line", x1=x, x2=x, y2=HEIGHT_PX, class_="quantile"), text])
 
 
-def _column(left: int, right: int, y: float, kind: str, tooltip: str) -> Markup:
+def _draw_column(left: int, right: int, y: float, kind: str, tooltip: str) -> Markup:
     gap = GAP if right - left > 4 * GAP else 0
     path = f"M{left + gap} {HEIGHT_PX}V{y:g}H{right - gap}V{HEIGHT_PX}z"
     return el("path", d=path, class_=kind, data_t=tooltip)
@@ -183,7 +183,7 @@ def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
     scale = scale_for(totals, HEIGHT_PX)
     edges = [round(WIDTH * index / max(len(totals), 1)) for index in range(len(totals) + 1)]
     columns = many(
-        _column(left, right, scale.y(total), palette.of_machine(name), f"{name}\n{size(total)}")
+        _draw_column(left, right, scale.y(total), palette.of_machine(name), f"{name}\n{size(total)}")
         for name, total, left, right in zip(chart.machines, totals, edges, edges[1:], strict=False)
     )
     named = len(totals) <= NAMED_COLUMNS_MAX

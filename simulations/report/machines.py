@@ -13,7 +13,7 @@ from itertools import groupby
 
 from simulations.report.bars import bar_rows, css_class, draw_bars, height_of, is_bar
 from simulations.report.formatting import noun
-from simulations.report.markers import draw_icons, icon_legend, table
+from simulations.report.markers import draw_icons, icon_legend, render_event_table
 from simulations.report.markup import NOTHING, Markup, el, many
 from simulations.report.palette import Palette
 from simulations.report.plot import WIDTH, Area, downsample_indices, draw, shape, step_area_path
@@ -30,9 +30,9 @@ LANE_PX, LOW_LANE_PX = 18.0, 13.0
 LABEL_SLOTS = 25
 """The number of slots across the chart's width. Violations in the same slot share one label."""
 
-_ENDS_RUN = ("crash", "stop", "power-cut", "pause")
+_STOP_KINDS = ("crash", "stop", "power-cut", "pause")
 """The kinds of mark at which a machine stops running."""
-_BEGINS_RUN = ("start", "join")
+_START_KINDS = ("start", "join")
 """The kinds of mark at which a machine starts running."""
 
 
@@ -65,7 +65,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     height = round(lanes[-1].top + lanes[-1].height + 4) if lanes else top + height_of(rows) + 6
     context = scene.context(height)
     bars, bar_names = draw_bars(rows, scene, top)
-    heights = {chart.machines[place]: lane.middle for lane in lanes for place in lane.members}
+    heights = {chart.machines[machine_index]: lane.middle for lane in lanes for machine_index in lane.members}
     icons, kinds = draw_icons(scene.marks, heights, scene)
     area = Area(
         ident=f"{scene.ident}-machines",
@@ -81,7 +81,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     )
     paused = any(mark.kind == "pause" and mark.until is not None for mark in scene.marks)
     key = _draw_legend(kinds, grouped=len(chart.machines) > LANES_MAX, paused=paused)
-    return many([key, draw(area), table(chart.marks)])
+    return many([key, draw(area), render_event_table(chart.marks)])
 
 
 def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
@@ -96,24 +96,24 @@ def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
     return lanes
 
 
-def running_spans(chart: Chart, place: int, end: float) -> list[tuple[float, float]]:
+def running_spans(chart: Chart, machine_index: int, end: float) -> list[tuple[float, float]]:
     """
     Returns the periods, in seconds, during which the machine with the index `place` was running.
 
     The samples show only that a machine started or stopped between two of them. If a mark explains the
     change, its exact time is used, and otherwise the time of the later sample.
     """
-    name = chart.machines[place]
+    name = chart.machines[machine_index]
     marks = [mark for mark in chart.marks if name in mark.machines or not mark.machines]
-    ends = [mark.at for mark in marks if mark.kind in _ENDS_RUN]
-    begins = [mark.at for mark in marks if mark.kind in _BEGINS_RUN]
+    ends = [mark.at for mark in marks if mark.kind in _STOP_KINDS]
+    begins = [mark.at for mark in marks if mark.kind in _START_KINDS]
     # A pause mark without a duration can stand for either the start or the end of the pause.
     begins += [mark.at if mark.until is None else mark.until for mark in marks if mark.kind == "pause"]
     spans: list[tuple[float, float]] = []
     since: float | None = None
     before = 0.0
     for sample in chart.samples:
-        runs = place < len(sample.running) and sample.running[place]
+        runs = machine_index < len(sample.running) and sample.running[machine_index]
         if runs and since is None:
             since = _time_of_change(begins, before, sample.at)
         elif not runs and since is not None:
@@ -134,9 +134,9 @@ def _draw_lane(chart: Chart, lane: Lane, scene: Scene, palette: Palette) -> Mark
     )
     if len(lane.members) > 1:
         return many([hover_area, _draw_group(chart, lane, scene)])
-    place = lane.members[0]
-    name = chart.machines[place]
-    spans = running_spans(chart, place, scene.axis.end)
+    machine_index = lane.members[0]
+    name = chart.machines[machine_index]
+    spans = running_spans(chart, machine_index, scene.axis.end)
     joined = any(mark.kind == "join" and name in mark.machines for mark in chart.marks)
     joined_at = spans[0][0] if joined and spans else 0.0
     alive = "".join(lane.box(scene.axis.x(begin), scene.axis.x(end)) for begin, end in spans)
@@ -171,7 +171,11 @@ def _draw_group(chart: Chart, lane: Lane, scene: Scene) -> Markup:
     bottom = lane.top + lane.height - 1
     for index in downsample_indices([sample.at for sample in chart.samples], WIDTH // 4):
         sample = chart.samples[index]
-        running = sum(sample.running[place] for place in lane.members if place < len(sample.running))
+        running = sum(
+            sample.running[machine_index]
+            for machine_index in lane.members
+            if machine_index < len(sample.running)
+        )
         height = (lane.height - 3) * running / len(lane.members)
         points.append((scene.axis.x(sample.at), round(bottom - height, 1)))
     path = step_area_path(points, [(x, bottom) for x, _ in points], WIDTH)
@@ -186,7 +190,7 @@ def _draw_violation_numbers(scene: Scene) -> Markup:
     """Draws the violations' numbers above their lines, merging labels that would overlap."""
     drawn = []
     for _, in_slot in groupby(
-        scene.violations, key=lambda place: int(LABEL_SLOTS * place[0] / scene.axis.end)
+        scene.violations, key=lambda violation: int(LABEL_SLOTS * violation[0] / scene.axis.end)
     ):
         group = list(in_slot)
         numbers = [number for _, numbers_at in group for number in numbers_at]

@@ -106,7 +106,7 @@ def icon_legend(kinds: Sequence[str]) -> Markup:
     )
 
 
-def table(marks: Sequence[Mark]) -> Markup | None:
+def render_event_table(marks: Sequence[Mark]) -> Markup | None:
     """Returns a table of the marks in chronological order, or None if there are none."""
     if not marks:
         return None

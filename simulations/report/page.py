@@ -44,7 +44,7 @@ def render(outcomes: Sequence[Outcome]) -> str:
     """
     if not outcomes:
         raise ValueError("a report needs an outcome")
-    sections, idents = _sections(outcomes)
+    sections, idents = _render_sections(outcomes)
     title = headline(outcomes)
     violations = sum(len(outcome.violations) for outcome in outcomes)
     head = el(
@@ -54,7 +54,12 @@ def render(outcomes: Sequence[Outcome]) -> str:
         el("meta", name="viewport", content="width=device-width, initial-scale=1"),
         el("meta", name="color-scheme", content="light dark"),
         el("title", f"{title}: weaveipam simulator"),
-        el("style", _asset("base.css", "weaveipam.daemon", "ui"), _asset("page.css"), palette.rules()),
+        el(
+            "style",
+            _read_asset("base.css", "weaveipam.daemon", "ui"),
+            _read_asset("page.css"),
+            palette.rules(),
+        ),
     )
     body = el(
         "body",
@@ -71,21 +76,21 @@ def render(outcomes: Sequence[Outcome]) -> str:
             many(sections),
         ),
         el("div", id="tip", role="status", hidden=""),
-        el("script", _asset("page.js")),
+        el("script", _read_asset("page.js")),
     )
     return f"<!DOCTYPE html>\n{el('html', head, body, lang='en')}\n"
 
 
-def _sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[str | None]]:
+def _render_sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[str | None]]:
     """Returns the sections of the runs that are shown, and each run's section ID or None if it has none."""
     # Runs with violations sort first, so they get a section and charts before the budgets run out.
     order = sorted(range(len(outcomes)), key=lambda index: (outcomes[index].held, index))[:RUNS_SHOWN_MAX]
     drawn: dict[int, Markup] = {}
     budget = CHARTS_BYTES_MAX
     for index in order:
-        charts = _charts(outcomes[index], f"r{index}") if budget > 0 else None
+        charts = _draw_charts(outcomes[index], f"r{index}") if budget > 0 else None
         budget -= len(charts or "")
-        drawn[index] = _section(outcomes[index], f"r{index}", charts, alone=len(outcomes) == 1)
+        drawn[index] = _render_section(outcomes[index], f"r{index}", charts, alone=len(outcomes) == 1)
     idents = [f"r{index}" if index in drawn else None for index in range(len(outcomes))]
     return [drawn[index] for index in sorted(drawn)], idents
 
@@ -98,7 +103,7 @@ def _omitted_runs_note(outcomes: Sequence[Outcome], idents: Sequence[str | None]
     return el("p", text, class_="note")
 
 
-def _section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool) -> Markup:
+def _render_section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool) -> Markup:
     name = f"{outcome.scenario}, seed {outcome.seed}"
     return el(
         "section",
@@ -118,7 +123,7 @@ def _section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool
     )
 
 
-def _charts(outcome: Outcome, ident: str) -> Markup:
+def _draw_charts(outcome: Outcome, ident: str) -> Markup:
     """Draws all charts of a run."""
     chart = outcome.chart
     if chart is None:
@@ -147,15 +152,15 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
         measures.draw_traffic(),
         el("div", distributions, class_="pair"),
     ]
-    return many([*parts, _readings(measures.readings.document())])
+    return many([*parts, _embed_readings(measures.readings.document())])
 
 
-def _readings(document: object) -> Markup:
+def _embed_readings(document: object) -> Markup:
     """Embeds JSON for the page's script, with `<` escaped so that no string can close the element."""
     text = json.dumps(document, separators=(",", ":")).replace("<", "\\u003c")
     return el("script", Markup(text), type="application/json", class_="readings")
 
 
-def _asset(name: str, package: str = "simulations.report", *folders: str) -> Markup:
+def _read_asset(name: str, package: str = "simulations.report", *folders: str) -> Markup:
     """Returns the text of a static file in a package."""
     return Markup(files(package).joinpath(*folders, name).read_text(encoding="utf-8"))

@@ -92,15 +92,15 @@ def peaks(chart: Chart, samples: Sequence[Sample], of: str) -> list[float]:
     `samples` is a subset of the chart's samples. Taking the maximum keeps short spikes visible after
     downsampling.
     """
-    most: list[float] = []
+    maxima: list[float] = []
     index = -1
     for sample in chart.samples:
         if index + 1 < len(samples) and sample is samples[index + 1]:
             index += 1
-            most.append(0.0)
-        if most:
-            most[-1] = max(most[-1], float(getattr(sample, of)))
-    return most
+            maxima.append(0.0)
+        if maxima:
+            maxima[-1] = max(maxima[-1], float(getattr(sample, of)))
+    return maxima
 
 
 def rates(totals: Sequence[float], samples: Sequence[Sample]) -> list[float]:
@@ -109,11 +109,11 @@ def rates(totals: Sequence[float], samples: Sequence[Sample]) -> list[float]:
 
     The last sample has no successor, so it repeats the previous rate.
     """
-    grown = [
+    per_second = [
         max(later - earlier, 0) / (after.at - before.at) if after.at > before.at else 0.0
         for earlier, later, before, after in zip(totals, totals[1:], samples, samples[1:], strict=False)
     ]
-    return [*grown, *(grown[-1:] or [0.0])][: len(totals)]
+    return [*per_second, *(per_second[-1:] or [0.0])][: len(totals)]
 
 
 def send_rates(chart: Chart, samples: Sequence[Sample]) -> Spread:
@@ -124,12 +124,12 @@ def send_rates(chart: Chart, samples: Sequence[Sample]) -> Spread:
     """
     rows = []
     for before, after in pairwise(samples):
-        passed = after.at - before.at
+        elapsed_s = after.at - before.at
         rows.append(
             [
-                max(at(after.sent_bytes, index) - at(before.sent_bytes, index), 0) / passed
+                max(at(after.sent_bytes, index) - at(before.sent_bytes, index), 0) / elapsed_s
                 for index in range(len(chart.machines))
-                if passed > 0 and at(before.running, index) and at(after.running, index)
+                if elapsed_s > 0 and at(before.running, index) and at(after.running, index)
             ]
         )
     rows += rows[-1:] or [[]]

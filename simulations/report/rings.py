@@ -70,10 +70,11 @@ class Rectangle:
         return f"M{self.left} {self.top}h{width}v{self.bottom - self.top}h-{width}z"
 
 
-def columns_of(chart: Chart, ring: str, axis: TimeAxis, most: int = COLUMNS_MAX) -> list[Column]:
-    """Returns at most `most` + 1 columns for a ring, each of which lasts from one sample to the next."""
+def columns_of(chart: Chart, ring: str, axis: TimeAxis, columns_max: int = COLUMNS_MAX) -> list[Column]:
+    """Returns at most `columns_max` + 1 columns for a ring, one for each interval between samples."""
     picked = [
-        chart.samples[index] for index in downsample_indices([sample.at for sample in chart.samples], most)
+        chart.samples[index]
+        for index in downsample_indices([sample.at for sample in chart.samples], columns_max)
     ]
     edges = [axis.x(sample.at) for sample in picked] + [WIDTH]
     return [
@@ -89,30 +90,30 @@ def rectangles(columns: Sequence[Column]) -> dict[int, list[Rectangle]]:
 
     Cells without an owner are omitted.
     """
-    found: dict[int, list[Rectangle]] = {}
+    by_owner: dict[int, list[Rectangle]] = {}
     # The left edge of each unfinished rectangle, keyed by its owner, top and bottom.
     left_edges: dict[tuple[int, int, int], int] = {}
     # The right edge of the previous column. After a gap between columns, no rectangle continues.
-    reached = 0
+    previous_right = 0
     for column in columns:
         runs = dict.fromkeys(_runs(column.cells))
-        joined = column.left == reached
+        joined = column.left == previous_right
         for run in [run for run in left_edges if not joined or run not in runs]:
-            _close_rectangle(found, run, left_edges.pop(run), reached)
+            _close_rectangle(by_owner, run, left_edges.pop(run), previous_right)
         for run in runs:
             left_edges.setdefault(run, column.left)
-        reached = column.right
+        previous_right = column.right
     for run, left in left_edges.items():
-        _close_rectangle(found, run, left, reached)
-    return found
+        _close_rectangle(by_owner, run, left, previous_right)
+    return by_owner
 
 
 def _close_rectangle(
-    found: dict[int, list[Rectangle]], run: tuple[int, int, int], left: int, right: int
+    by_owner: dict[int, list[Rectangle]], run: tuple[int, int, int], left: int, right: int
 ) -> None:
     owner, top, bottom = run
     if owner != NO_OWNER:
-        found.setdefault(owner, []).append(Rectangle(left, top, right, bottom))
+        by_owner.setdefault(owner, []).append(Rectangle(left, top, right, bottom))
 
 
 def _runs(cells: Sequence[int]) -> list[tuple[int, int, int]]:
@@ -129,17 +130,19 @@ def draw_rings(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     """Draws a legend of all owners and a chart for each ring, or nothing if there are no rings."""
     if not chart.rings or not chart.samples:
         return Markup()
-    most = COLUMNS_MAX
-    found = {ring: rectangles(columns_of(chart, ring, scene.axis, most)) for ring in sorted(chart.rings)}
+    columns_max = COLUMNS_MAX
+    by_ring = {
+        ring: rectangles(columns_of(chart, ring, scene.axis, columns_max)) for ring in sorted(chart.rings)
+    }
     while (
-        most > COLUMNS_MIN
-        and sum(len(r) for by_owner in found.values() for r in by_owner.values()) > RECTANGLES_MAX
+        columns_max > COLUMNS_MIN
+        and sum(len(r) for by_owner in by_ring.values() for r in by_owner.values()) > RECTANGLES_MAX
     ):
-        most //= 2
-        found = {ring: rectangles(columns_of(chart, ring, scene.axis, most)) for ring in found}
+        columns_max //= 2
+        by_ring = {ring: rectangles(columns_of(chart, ring, scene.axis, columns_max)) for ring in by_ring}
     machines = {name: index for index, name in enumerate(chart.machines)}
     seen = sorted(
-        {owner for by_owner in found.values() for owner in by_owner},
+        {owner for by_owner in by_ring.values() for owner in by_owner},
         key=lambda owner: (machines.get(machine_of(chart.owners[owner]), len(machines)), owner),
     )
     key = el(
@@ -150,7 +153,7 @@ def draw_rings(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     )
     charts = (
         _draw_ring(chart, ring, index, by_owner, scene, palette)
-        for index, (ring, by_owner) in enumerate(found.items())
+        for index, (ring, by_owner) in enumerate(by_ring.items())
     )
     return many([key, *charts])
 
@@ -161,28 +164,28 @@ def _legend_entry(chart: Chart, owner: int, palette: Palette) -> Markup:
 
 
 def _draw_ring(
-    chart: Chart, ring: str, index: int, found: dict[int, list[Rectangle]], scene: Scene, palette: Palette
+    chart: Chart, ring: str, index: int, by_owner: dict[int, list[Rectangle]], scene: Scene, palette: Palette
 ) -> Markup:
     height = HEIGHT_PX if len(chart.rings) <= RINGS_TALL_MAX else HEIGHT_PX // 2
     paths = many(
         el(
             "path",
-            d="".join(rectangle.path for rectangle in found[owner]),
+            d="".join(rectangle.path for rectangle in by_owner[owner]),
             class_=f"own {palette.of_owner(chart.owners[owner])}",
             data_owner=machine_of(chart.owners[owner]),
             data_t=chart.owners[owner],
         )
-        for owner in sorted(found)
+        for owner in sorted(by_owner)
     )
     # Every rectangle is as tall as possible, so its top edge separates two owners. Its left edge may not.
     borders = "".join(
         f"M{rectangle.left} {rectangle.top}H{rectangle.right}"
-        for owner in sorted(found)
-        for rectangle in found[owner]
+        for owner in sorted(by_owner)
+        for rectangle in by_owner[owner]
         if rectangle.top
     )
     scaled = el("g", paths, shape(borders, "border"), transform=f"scale(1 {height / BAND_CELLS:g})")
-    labels = many(_label(chart.owners[owner], found[owner], height, palette) for owner in sorted(found))
+    labels = many(_label(chart.owners[owner], by_owner[owner], height, palette) for owner in sorted(by_owner))
     context = scene.context(height, shaded=False)
     span = _Span.of(chart.rings[ring])
     body = draw(
@@ -200,7 +203,9 @@ def _draw_ring(
         )
     )
     return el(
-        "figure", el("figcaption", el("b", ring), " ", el("span", span.shown or chart.rings[ring])), body
+        "figure",
+        el("figcaption", el("b", ring), " ", el("span", span.description or chart.rings[ring])),
+        body,
     )
 
 
@@ -217,9 +222,9 @@ def _background(chart: Chart, ring: str, scene: Scene, height: int) -> Markup:
     return el("path", d=path, class_="nobody", data_t="nobody")
 
 
-def _label(owner: str, found: Sequence[Rectangle], height: int, palette: Palette) -> Markup | None:
+def _label(owner: str, owned: Sequence[Rectangle], height: int, palette: Palette) -> Markup | None:
     """Draws the owner's name on its largest rectangle, clipped to fit. Returns None if that is too small."""
-    largest = max(found, key=lambda rectangle: rectangle.size)
+    largest = max(owned, key=lambda rectangle: rectangle.size)
     height_px = (largest.bottom - largest.top) * height / BAND_CELLS
     if height_px < 11 or largest.right - largest.left < WIDTH / 25:  # noqa: PLR2004 - the height of the text
         return None
@@ -279,7 +284,7 @@ class _Span:
         return sum(size for _, size in self.parts)
 
     @property
-    def shown(self) -> str:
+    def description(self) -> str:
         """The ranges as human-readable text."""
         return ", ".join(
             f"{self._text(first)} to {self._text(first + size - 1)}" for first, size in self.parts

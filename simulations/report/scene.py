@@ -73,15 +73,15 @@ def with_end_times(marks: Sequence[Mark], end: float) -> tuple[Mark, ...]:
     from the result. A fault that has no end time and is never repaired lasts until `end`.
     """
     healings = sorted(mark.at for mark in marks if _is_repair(mark))
-    kept = []
+    result = []
     for mark in marks:
         if mark.kind in ("cut", "slow") and not _is_repair(mark):
             healed = next((at for at in healings if at > mark.at), end)
             until = healed if mark.until is None else min(mark.until, healed)
-            kept.append(replace(mark, until=until))
+            result.append(replace(mark, until=until))
         elif not _is_repair(mark):
-            kept.append(mark)
-    return tuple(kept)
+            result.append(mark)
+    return tuple(result)
 
 
 def _is_repair(mark: Mark) -> bool:
@@ -91,13 +91,13 @@ def _is_repair(mark: Mark) -> bool:
 def _partition_periods(marks: Sequence[Mark]) -> tuple[tuple[float, float], ...]:
     """Returns the periods of all network partitions, with overlapping and adjacent periods merged."""
     times = sorted((mark.at, mark.until) for mark in marks if mark.kind == "cut" and mark.until is not None)
-    joined: list[tuple[float, float]] = []
+    merged: list[tuple[float, float]] = []
     for begin, end in times:
-        if joined and begin <= joined[-1][1]:
-            joined[-1] = (joined[-1][0], max(joined[-1][1], end))
+        if merged and begin <= merged[-1][1]:
+            merged[-1] = (merged[-1][0], max(merged[-1][1], end))
         else:
-            joined.append((begin, end))
-    return tuple(joined)
+            merged.append((begin, end))
+    return tuple(merged)
 
 
 def _group_violations(outcome: Outcome, axis: TimeAxis) -> tuple[tuple[float, tuple[int, ...]], ...]:

@@ -324,7 +324,7 @@ class Fleet:
         run = Run(start, start + FOREIGN_RUN_ADDRESSES, Token(0, self._epochs[name]), owner, owner)
         sender = next(other for other in self.hosts.values() if other is not host)
         endpoint = sender.settings.endpoint
-        host.deliver(self.packet(sender.life, endpoint, (Ownership(self.ring, (run,)),)), endpoint)
+        host.deliver(self.packet(sender.identity, endpoint, (Ownership(self.ring, (run,)),)), endpoint)
         return run.start, run.token.epoch
 
     def newcomer(self) -> Host:

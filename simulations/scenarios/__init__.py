@@ -32,7 +32,7 @@ POOL = "10.32.0.0/24"
 
 def names() -> tuple[str, ...]:
     """Returns the names of all scenarios, sorted."""
-    return tuple(sorted(found.name.replace("_", "-") for found in pkgutil.iter_modules(__path__)))
+    return tuple(sorted(module.name.replace("_", "-") for module in pkgutil.iter_modules(__path__)))
 
 
 def load(name: str) -> ModuleType:

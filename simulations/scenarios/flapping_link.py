@@ -20,9 +20,7 @@ FLAPS = 10
 
 
 def play(stage: Stage) -> None:
-    """
-    Flaps the link for 60% of the run, with equal times down and up, and then sends the daemon a request.
-    """
+    """Flaps the link for 60% of the run, and then sends the daemon a request."""
     flapping, *others = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)

@@ -23,9 +23,9 @@ HOLD_S = 6.0
 def play(stage: Stage) -> None:
     """Raises the demand to 50%, 90% and 120% of the pool, and then checks that no address has leaked."""
     # Each pair is the demand in tenths of the pool, and its duration in fifths of the run.
-    for tenths, spans in ((5, 1), (9, 2), (12, 1)):
+    for tenths, fifths in ((5, 1), (9, 2), (12, 1)):
         stage.load(adds_per_s=stage.pool_size * tenths / 10 / HOLD_S, hold_s=HOLD_S)
-        stage.run(stage.seconds * spans / 5)
+        stage.run(stage.seconds * fifths / 5)
     stage.load(adds_per_s=0.0, hold_s=HOLD_S)
     stage.release()
     stage.run(stage.seconds / 5)

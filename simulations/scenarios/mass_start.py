@@ -22,6 +22,6 @@ PODS = 1000
 def play(stage: Stage) -> None:
     """Lets the cluster form, and then requests the addresses of all pods in one burst."""
     stage.run(stage.seconds / 3)
-    wanted = min(PODS, stage.pool_size)
-    stage.claim(f"each of {wanted} pods has an address", stage.burst(wanted, stage.names[:1]) == wanted)
+    pods = min(PODS, stage.pool_size)
+    stage.claim(f"each of {pods} pods has an address", stage.burst(pods, stage.names[:1]) == pods)
     stage.run(stage.seconds * 2 / 3)

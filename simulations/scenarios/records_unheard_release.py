@@ -29,9 +29,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """
-    Releases two keys on an isolated host, kills its daemon, lets the cluster recover, and loses the host.
-    """
+    """Releases two keys on an isolated host, kills its daemon, and loses the host after a recovery."""
     records, host = stage.records, stage.names[-1]
     records.allocate("vm", "ordinary", host)
     records.allocate("cluster-wide", "cluster", host)

@@ -17,9 +17,7 @@ MINUTES = 1.5
 
 
 def play(stage: Stage) -> None:
-    """
-    Stops each daemon for a third of its share of the run, and meanwhile sends the next daemon a request.
-    """
+    """Stops each daemon for a while, and meanwhile sends the next daemon a request."""
     names = stage.names
     turn_s = stage.seconds * 8 / 10 / len(names)
     stage.load(adds_per_s=2.0, hold_s=10.0)

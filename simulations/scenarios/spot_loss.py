@@ -24,9 +24,9 @@ CLOCKS_SET = True
 def play(stage: Stage) -> None:
     """Deletes all but the last two nodes, having drained only one of them, and then adds a new node."""
     stage.load(adds_per_s=1.0, hold_s=10.0)
-    *lost, kept, last = stage.names
+    *lost, survivor, last = stage.names
     stage.drain(lost[0])
-    stage.use_name("db", kept)
+    stage.use_name("db", survivor)
     stage.run(stage.seconds / 4)
     stage.delete(*lost)
     new = stage.join(1)

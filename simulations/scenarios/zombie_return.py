@@ -17,9 +17,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """
-    Pauses one daemon, exhausts the addresses of the others, and then exhausts those of the resumed daemon.
-    """
+    """Pauses one daemon, exhausts the others' addresses, and then resumes it and exhausts its own."""
     zombie, *others = stage.names
     size = stage.pool_size
     stage.run(stage.seconds / 5)

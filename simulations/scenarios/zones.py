@@ -30,15 +30,15 @@ ZONES = ("a", "b", "c")
 
 def play(stage: Stage) -> None:
     """Powers off each zone for a while, and then deletes and adds nodes as an autoscaler would."""
-    tenth_s, first = stage.seconds / 10, sorted(stage.names)
+    tenth_s, initial = stage.seconds / 10, sorted(stage.names)
     # Each zone gets consecutive node names, as if the nodes were named after their racks.
     zones = {
-        zone: first[index * len(first) // 3 : (index + 1) * len(first) // 3]
+        zone: initial[index * len(initial) // 3 : (index + 1) * len(initial) // 3]
         for index, zone in enumerate(ZONES)
     }
     for zone, names in zones.items():
         stage.set_zone(zone, *names)
-    stage.use_name("first", first[0])
+    stage.use_name("first", initial[0])
     stage.run(tenth_s)
     for number, (zone, names) in enumerate(zones.items()):
         others = [name for name in stage.names if name not in names]
@@ -48,7 +48,7 @@ def play(stage: Stage) -> None:
         stage.start(*names)
         stage.settle()
         stage.run(tenth_s)
-    leaving = [name for name in stage.names if name != first[-1]]
+    leaving = [name for name in stage.names if name != initial[-1]]
     stage.drain(*leaving)
     stage.run(tenth_s)
     stage.delete(*leaving)
@@ -57,7 +57,7 @@ def play(stage: Stage) -> None:
     stage.run(tenth_s)
     stage.claim("a new node allocates after joining the last remaining node", try_allocate(stage, new))
     stage.use_name(f"new-{len(ZONES)}", new[0])
-    new = [*new, *stage.join(len(first) - 2)]
+    new = [*new, *stage.join(len(initial) - 2)]
     stage.run(tenth_s)
     stage.claim("the cluster has grown again", try_allocate(stage, new))
     for name in ("first", *(f"new-{number}" for number in range(len(ZONES)))):

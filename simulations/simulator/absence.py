@@ -60,8 +60,11 @@ def has_majority(world: World) -> bool:
         for record in disk
         if isinstance(record, Voted)
     ]
-    identities = {machine.life for machine in running}
-    return all(2 * len(identities.intersection(each)) > len(each) for each in (config.electors, *proposed))
+    identities = {machine.identity for machine in running}
+    return all(
+        2 * len(identities.intersection(electors)) > len(electors)
+        for electors in (config.electors, *proposed)
+    )
 
 
 def has_all_electors(world: World) -> bool:
@@ -69,7 +72,7 @@ def has_all_electors(world: World) -> bool:
     running = world.running()
     progresses = [progress_of(machine) for machine in running if machine.idle]
     electors = {elector for progress in progresses if progress is not None for elector in progress.electors}
-    return bool(electors) and electors <= {machine.life for machine in running}
+    return bool(electors) and electors <= {machine.identity for machine in running}
 
 
 def remove_if_no_quorum(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:

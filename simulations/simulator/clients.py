@@ -108,7 +108,7 @@ class Client:
     durable: bool
     pool: str
     network: str
-    life: object = None
+    identity: object = None
     """The identity of the daemon that has its allocation, or None if it has not received one."""
     size: int = 0
     """The number of addresses that it holds."""
@@ -429,7 +429,7 @@ class Clients:
                 self.world.timeline.after(client.ttl_s / RENEWALS, self._renew, client, request, client.ttl_s)
             client.allocated_at = self.world.now
             client.size = sum(assigned.range.size for assigned in response.allocation.client_addresses)
-            client.life = client.machine.life
+            client.identity = client.machine.identity
             if client.key not in self.active:  # the client has already left, but still got an allocation
                 self.active[client.key] = client
                 self._release(client)
@@ -475,9 +475,7 @@ class Clients:
         self.world.timeline.after(ttl_s / RENEWALS, self._renew, client, request, ttl_s)
 
     def _is_lost(self, client: Client) -> bool:
-        """
-        Returns whether a client's temporary allocation has certainly expired, wherever it was transferred.
-        """
+        """Returns whether a client's temporary allocation has certainly expired, on any daemon."""
         return client.ttl_s is not None and self.world.now > client.allocated_at + GIVE_UP_TTLS * client.ttl_s
 
     # Departures
@@ -524,18 +522,18 @@ class Clients:
         Returns False if the allocation was transferred but cannot be found yet, so that the client must wait.
         """
         departed = self.world.departed
-        transferred = client.life in departed or TRANSFERRED in client.tags
-        if client.life is None:
+        transferred = client.identity in departed or TRANSFERRED in client.tags
+        if client.identity is None:
             transferred = any(peer.name == client.machine.name for peer in departed)
         # The daemon may have lost its disk, and its identity, during the transfer.
-        identity_changed = client.life is not None and client.life != client.machine.life
+        identity_changed = client.identity is not None and client.identity != client.machine.identity
         if not client.durable or not (transferred or identity_changed):
             return True
         for machine in self.world.running():
             if self._has_key(machine, client.key):  # this may be the same machine with a new identity
                 self.counters["followed"] += 1
                 self.world.report_move(client.machine, client.key, machine)
-                client.machine, client.life = machine, machine.life
+                client.machine, client.identity = machine, machine.identity
                 client.tags.discard(TRANSFERRED)
                 return True
-        return client.life is None or not transferred
+        return client.identity is None or not transferred

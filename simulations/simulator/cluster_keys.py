@@ -21,7 +21,7 @@ from itertools import count
 from random import Random
 
 from simulations.simulator.clients import RETRY_S, Clients
-from simulations.simulator.facts import NameAsked, NameResult
+from simulations.simulator.facts import NameRequested, NameResult
 from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.policies import RequestOptions, kind_for
 from simulations.simulator.views import addresses_of
@@ -49,7 +49,7 @@ WAITS_S = (0.05, 1.0, 8.0)
 """The possible timeouts of a request. The shortest often expires before another member has replied."""
 HOLD_S = 3.0
 """The mean time for which containers, and clients that request a specific address, hold their addresses."""
-IDLE_S = 6.0
+SUSPEND_S = 6.0
 """The mean time for which `_suspend_key` leaves a key without requests."""
 DURABLE_CHANCE = 1 / 2
 """The probability that a request for a key is durable."""
@@ -76,7 +76,7 @@ class NameClients:
             self._request_key,
             self._request_key_twice,
             self._release,
-            self._idle_key,
+            self._suspend_key,
             self._start_container,
         )
 
@@ -99,7 +99,7 @@ class NameClients:
                 continue
             for allocation in listing.allocations:
                 if machine.running and (allocation.cluster_wide or allocation.name in VIRTUAL_MACHINES):
-                    self._world.emit(NameAsked(self._world.now, 0, machine.name, allocation.name, None))
+                    self._world.emit(NameRequested(self._world.now, 0, machine.name, allocation.name, None))
                     self._send(machine, Release(allocation.key), lambda _response: None)
         self._world.timeline.after(RETRY_S, self.stop)
 
@@ -139,13 +139,13 @@ class NameClients:
         self._request_key(slot, key)
         self._request_key(slot, key)
 
-    def _idle_key(self, slot: int) -> None:
+    def _suspend_key(self, slot: int) -> None:
         """
         Leaves a slot's key unused for a while, and then requests it again and releases it.
 
         In the meantime, the key's daemon may be lost, and other clients try to get its address.
         """
-        key, idle_s = self._keys[slot], self._rng.expovariate(1 / IDLE_S)
+        key, idle_s = self._keys[slot], self._rng.expovariate(1 / SUSPEND_S)
         self._keys[slot] = self._new_key()
         for second in range(1, int(idle_s) + 1):
             self._world.timeline.after(second, self._request_old_address, key)
@@ -159,7 +159,7 @@ class NameClients:
         key, machine = key or self._keys[slot], self._any_machine()
         name = sticky_name_of(Allocate(key, cluster_wide=True))
         number = self._world.next_request()
-        self._world.emit(NameAsked(self._world.now, number, machine.name, name, key, remote=True))
+        self._world.emit(NameRequested(self._world.now, number, machine.name, name, key, remote=True))
 
         def on_response(response: Response | None) -> None:
             complete = isinstance(response, MemberResponses) and not response.silent
@@ -203,7 +203,7 @@ class NameClients:
         if self._stopped:
             return
         retry = partial(self._world.timeline.after, RETRY_S, self._delete_container, machine, request)
-        self._world.emit(NameAsked(self._world.now, 0, machine.name, request.sticky_name, request.key))
+        self._world.emit(NameRequested(self._world.now, 0, machine.name, request.sticky_name, request.key))
         if machine.running:
             self._send(
                 machine, Release(request.key), lambda response: isinstance(response, Released) or retry()
@@ -218,7 +218,9 @@ class NameClients:
 
     def _allocate(self, machine: Machine, request: Allocate) -> None:
         world, number = self._world, self._world.next_request()
-        world.emit(NameAsked(world.now, number, machine.name, sticky_name_of(request), request.key, request))
+        world.emit(
+            NameRequested(world.now, number, machine.name, sticky_name_of(request), request.key, request)
+        )
 
         def on_response(response: Response | None) -> None:
             if not isinstance(response, Allocated):

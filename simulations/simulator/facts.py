@@ -29,14 +29,14 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class KeyRequested:
     """A client asked a daemon to allocate addresses to a key, or to release the key."""
 
     when: float
-    request: int
+    request_id: int
     """The request number, which is unique in the run."""
     machine: str
-    life: Peer
+    identity: Peer
     """The identity of the daemon on that machine."""
     key: str
     is_allocation: bool
@@ -53,10 +53,10 @@ class Asked:
 
 @dataclass(frozen=True, slots=True)
 class KeyAllocated:
-    """The response to a successful allocation (`Asked`), with the addresses that the key now holds."""
+    """The response to a successful allocation (`KeyRequested`), with the addresses that the key now holds."""
 
     when: float
-    request: int
+    request_id: int
     addresses: tuple[tuple[RingId, Range], ...]
     immediate: bool = True
     """Whether the daemon responded without waiting for anything but its disk."""
@@ -70,19 +70,19 @@ class KeyAllocated:
 
 @dataclass(frozen=True, slots=True)
 class KeyReleased:
-    """The response to a successful release (`Asked`), with the addresses that the key held, if any."""
+    """The response to a successful release (`KeyRequested`), with the addresses that the key held, if any."""
 
     when: float
-    request: int
+    request_id: int
     addresses: tuple[tuple[RingId, Range], ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The response to an `Asked` or a `Changing` that the daemon rejected."""
+    """The response to an `KeyRequested` or a `PoolChangeRequested` that the daemon rejected."""
 
     when: float
-    request: int
+    request_id: int
     reason: str
     """A value of `weaveipam.core.protocol.requests.Reason`."""
     detail: str
@@ -97,7 +97,7 @@ class Abandoned:
     """A request will get no response, because its client disconnected or its daemon exited."""
 
     when: float
-    request: int
+    request_id: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,12 +131,12 @@ class RecordsLost:
 
 
 @dataclass(frozen=True, slots=True)
-class Owns:
+class OwnershipReport:
     """The ranges that a serving daemon claims to own. This fact is reported whenever they change."""
 
     when: float
     machine: str
-    life: Peer
+    identity: Peer
     ranges: Mapping[RingId, tuple[Range, ...]]
     decisions: int = 0
     """The number of the latest decision that the daemon knows."""
@@ -147,18 +147,18 @@ class Owns:
 
 
 @dataclass(frozen=True, slots=True)
-class Elected:
+class ElectorsReport:
     """The electors according to one daemon. This fact is reported whenever it learns of a decision."""
 
     when: float
     machine: str
-    life: Peer
+    identity: Peer
     decisions: int
     electors: tuple[Peer, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Down:
+class DaemonExited:
     """A daemon's process has exited, for any reason."""
 
     when: float
@@ -191,7 +191,7 @@ class Departed:
 
     when: float
     machine: str
-    life: Peer
+    identity: Peer
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,11 +205,11 @@ class Moved:
 
 
 @dataclass(frozen=True, slots=True)
-class NameAsked:
+class NameRequested:
     """A client asked a daemon to allocate or release a cluster-wide key or a shared address."""
 
     when: float
-    request: int
+    request_id: int
     """The request number, which is unique in the run, or 0 if no `NameResult` will follow."""
     machine: str
     name: str
@@ -224,10 +224,10 @@ class NameAsked:
 
 @dataclass(frozen=True, slots=True)
 class NameResult:
-    """The result of a `NameAsked`. It is not reported for a release that could still reach a member."""
+    """The result of a `NameRequested`. It is not reported for a release that could still reach a member."""
 
     when: float
-    request: int
+    request_id: int
     addresses: tuple[tuple[RingId, Range], ...] = ()
     """The allocated addresses. Empty after a release, a rejection or a missing response."""
     durable: bool = False
@@ -238,7 +238,7 @@ RecordKind: TypeAlias = Literal["ordinary", "cluster", "sticky"]
 
 
 @dataclass(frozen=True, slots=True)
-class RecordAsked:
+class RecordRequested:
     """A client asked a daemon to allocate or release a durable record. Each key has one request at a time."""
 
     when: float
@@ -252,7 +252,7 @@ class RecordAsked:
 
 @dataclass(frozen=True, slots=True)
 class RecordResult:
-    """The result of a `RecordAsked`."""
+    """The result of a `RecordRequested`."""
 
     when: float
     key: str
@@ -307,7 +307,7 @@ class Configuration(NamedTuple):
 class View:
     """The state that one running daemon reports when it is queried."""
 
-    life: Peer
+    identity: Peer
     serving: bool
     rings: Mapping[RingId, tuple[Run, ...]]
     free: Mapping[str, int]
@@ -382,7 +382,7 @@ class Observed:
 
 
 @dataclass(frozen=True, slots=True)
-class Quiet:
+class ClusterAdapted:
     """The running daemons have a quorum, and have had time to adapt to the members that are down."""
 
     when: float
@@ -396,15 +396,16 @@ class Quiet:
 
 
 @dataclass(frozen=True, slots=True)
-class Changing:
+class PoolChangeRequested:
     """
     An operator asked a daemon to change a pool.
 
-    The result is `Changed`, `Refused` or `Abandoned`. After `Abandoned`, the change can still take effect.
+    The result is `PoolChangeConfirmed`, `Refused` or `Abandoned`. After `Abandoned`, the change can still
+    take effect.
     """
 
     when: float
-    request: int
+    request_id: int
     """The request number, which is unique in the run."""
     name: str
     wanted: Pool | None
@@ -416,17 +417,17 @@ class Changing:
 
 
 @dataclass(frozen=True, slots=True)
-class Changed:
-    """The response to a `Changing` whose change has been decided."""
+class PoolChangeConfirmed:
+    """The response to a `PoolChangeRequested` whose change has been decided."""
 
     when: float
-    request: int
+    request_id: int
     pool: Pool | None
     """The pool's new definition, or None if the pool was deleted."""
 
 
 @dataclass(frozen=True, slots=True)
-class Connected:
+class QuorumConnected:
     """
     The start or end of a period in which every request must succeed promptly.
 
@@ -435,12 +436,12 @@ class Connected:
     """
 
     when: float
-    holds: bool = True
+    begins: bool = True
     """True at the start of such a period, and False at its end."""
 
 
 @dataclass(frozen=True, slots=True)
-class Reachable:
+class QuorumReachable:
     """
     The start or end of a period in which consensus must make progress, although the network may be slow.
 
@@ -451,12 +452,12 @@ class Reachable:
     when: float
     round_trip_s: float = 0.0
     """The longest round-trip time, or 0 on a local network."""
-    holds: bool = True
+    begins: bool = True
     """True at the start of such a period, and False at its end."""
 
 
 @dataclass(frozen=True, slots=True)
-class Began:
+class RunStarted:
     """The first fact of every run, with the pools that the cluster was configured with."""
 
     when: float
@@ -464,29 +465,29 @@ class Began:
 
 
 Fact: TypeAlias = (
-    Began
-    | Asked
+    RunStarted
+    | KeyRequested
     | KeyAllocated
     | KeyReleased
     | Refused
     | Abandoned
     | PowerLost
     | RecordsLost
-    | Owns
-    | Elected
-    | Down
+    | OwnershipReport
+    | ElectorsReport
+    | DaemonExited
     | RemovalRequested
     | Removed
-    | Quiet
-    | Changing
-    | Changed
-    | Connected
-    | Reachable
+    | ClusterAdapted
+    | PoolChangeRequested
+    | PoolChangeConfirmed
+    | QuorumConnected
+    | QuorumReachable
     | Departed
     | Moved
-    | NameAsked
+    | NameRequested
     | NameResult
-    | RecordAsked
+    | RecordRequested
     | RecordResult
     | Replicated
     | Observed

@@ -20,7 +20,7 @@ from simulations.checkers.progress import decision_s
 from simulations.simulator import scaling
 from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.cluster_keys import NameClients
-from simulations.simulator.facts import Connected, Reachable
+from simulations.simulator.facts import QuorumConnected, QuorumReachable
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
 from simulations.simulator.outages import ZONES
@@ -64,7 +64,7 @@ def grow_with_quorum(stage: SimulatedStage, rng: Random) -> None:
     (new,) = stage.join(1)
     for at in (new, rng.choice(names), new):
         stage.use_name("last", at, "last")
-    world.emit(Connected(world.now, holds=False))
+    world.emit(QuorumConnected(world.now, begins=False))
     stage.fault_state.count("served-by-majority")
     stage.fault_state.never_removed.clear()
     stage.lose(new)
@@ -79,25 +79,25 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
     world = stage.world
     if len(world.running()) < len(ZONES):
         return
-    first, busy = rng.sample(world.running(), 2)
+    first, paused_machine = rng.sample(world.running(), 2)
     waiting = [True]
 
     def use(response: Response | None) -> None:
         if isinstance(response, PoolChanged):
             stage.fault_state.count("used-new-pool")
-            stage.clients.add_with_options(busy, RequestOptions(wants=(Want(pools=("fresh",)),)))
+            stage.clients.add_with_options(paused_machine, RequestOptions(wants=(Want(pools=("fresh",)),)))
         waiting.clear()
 
     _expect_reachable(stage, 0.0)
-    busy.pause()
-    world.timeline.after(BUSY_S, busy.resume)
+    paused_machine.pause()
+    world.timeline.after(BUSY_S, paused_machine.resume)
     stage.fault_state.change_pool(first, new_pool(world, "fresh", "10.61.0.0/28"), use)
-    stage.wait(lambda: not waiting and not busy.paused, decision_s(0.0))
+    stage.wait(lambda: not waiting and not paused_machine.paused, decision_s(0.0))
     stage.run(BUSY_S)
-    world.emit(Reachable(world.now, holds=False))
+    world.emit(QuorumReachable(world.now, begins=False))
 
 
-def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
+def delete_unknown_pool(stage: SimulatedStage, rng: Random) -> None:
     """
     Creates a pool while one daemon is isolated, and then asks the isolated daemon to delete the pool.
 
@@ -192,7 +192,7 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
 def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
     """Tells the checkers that consensus must make progress from now on."""
     stage.expect_healthy_disks()
-    stage.world.emit(Reachable(stage.world.now, round_trip_s))
+    stage.world.emit(QuorumReachable(stage.world.now, round_trip_s))
 
 
 def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
@@ -212,12 +212,12 @@ def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_tr
         lambda: stage.fault_state.changes_in_progress <= changes_before or bool(stage.checkers.violations),
         wait_s,
     )
-    world.emit(Reachable(world.now, holds=False))
+    world.emit(QuorumReachable(world.now, begins=False))
 
 
 TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {
     "new-pools": use_new_pool,
-    "pools": ask_outdated,
+    "pools": delete_unknown_pool,
     "far": propose_concurrently,
     "zones": lose_zone,
     "scale-down": shrink_and_grow,

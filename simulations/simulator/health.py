@@ -48,7 +48,7 @@ class HealthMonitor:
     def start(self) -> None:
         """Checks the cluster now, and then every `CHECK_S`."""
         world = self._world
-        self._members.update(host.life for host in world.running() if host.idle and _status(host).ready)
+        self._members.update(host.identity for host in world.running() if host.idle and _status(host).ready)
         self.problem = self._find_fault() or self._find_unsettled()
         self._starts = self._count_starts()
         self._healthy_since = math.inf if self.problem else min(self._healthy_since, world.now)
@@ -67,7 +67,7 @@ class HealthMonitor:
     def unremoved(self) -> list[Peer]:
         """Returns the lost identities that at least one running daemon does not list as removed, sorted."""
         world = self._world
-        current = {host.life for name, host in world.machines.items() if name not in self._state.gone}
+        current = {host.identity for name, host in world.machines.items() if name not in self._state.gone}
         lost = self._members - current - world.departed
         if not lost:
             return []

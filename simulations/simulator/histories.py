@@ -67,8 +67,8 @@ class HistoryQueries:
                 if ending
             ]
         else:
-            found = tuple(entry for entry in entries if _matches(entry.allocation, effect.query))
-            read = HistoryRead(effect, History(effect.present + found, 0))
+            matches = tuple(entry for entry in entries if _matches(entry.allocation, effect.query))
+            read = HistoryRead(effect, History(effect.present + matches, 0))
             self._world.timeline.after(self._rng.expovariate(1 / READ_S), self._deliver_read, machine, read)
 
     def _deliver_read(self, machine: Machine, read: HistoryRead) -> None:
@@ -80,7 +80,7 @@ class HistoryQueries:
         machine = self._rng.choice([*self._world.machines.values()])
         listing = machine.show(GetAllocations()) if machine.idle else None
         if isinstance(listing, Allocations) and (
-            used := [held for held in listing.allocations if not held.is_idle]
+            used := [candidate for candidate in listing.allocations if not candidate.is_idle]
         ):
             allocation = self._rng.choice(used)
             wrong_release = Release(allocation.key, (allocation.client_addresses[0].family, 0))
@@ -100,16 +100,16 @@ class HistoryQueries:
     ) -> None:
         if machine.node is not node or result is None or not isinstance(result.response, MemberResponses):
             return  # a killed daemon may lose its latest entries
-        if sum(other.life == machine.life for other in self._world.machines.values()) > 1:
+        if sum(other.identity == machine.identity for other in self._world.machines.values()) > 1:
             return  # the response may have come from a clone
         for member in result.response.responses:
-            if member.peer == machine.life and isinstance(member.response, History):
+            if member.peer == machine.identity and isinstance(member.response, History):
                 self._counters["history-shown"] += 1
-                found = [
+                listed_allocations = [
                     (entry.allocation.key, entry.allocation.client_addresses)
                     for entry in member.response.entries
                 ]
-                if (expected.key, expected.client_addresses) not in found:
+                if (expected.key, expected.client_addresses) not in listed_allocations:
                     self._report_violation(f"the history of {machine.name} lacks key {expected.key}")
 
 

@@ -230,7 +230,7 @@ class FaultState:
             "phase", f"{at} is asked to remove {', '.join(sorted(names))}", [at, *sorted(names)]
         )
         identities = tuple(
-            self.world.machines[name].life for name in sorted(names) if name in self.world.machines
+            self.world.machines[name].identity for name in sorted(names) if name in self.world.machines
         )
         self.world.emit(RemovalRequested(self.world.now, identities))
         removal = Removal(self, names, at, rng, force=force)
@@ -347,14 +347,14 @@ class FaultState:
 
     def tell_to_leave(self, machine: Machine) -> None:
         """Drains a host, and keeps telling its daemon to leave until it does, or is told to stay."""
-        self.leave_requests[machine.name] = machine.life
+        self.leave_requests[machine.name] = machine.identity
         self._repeat_leave(machine)
 
     def _repeat_leave(self, machine: Machine) -> None:
         identity = self.leave_requests.get(machine.name)
         if identity is None:
             return
-        if machine.life != identity:  # the daemon has left, and returned with a new identity
+        if machine.identity != identity:  # the daemon has left, and returned with a new identity
             self.leave_requests.pop(machine.name)
             self.clients.cordoned.discard(machine.name)
             return

@@ -119,8 +119,8 @@ class Links:
         if not impaired:
             return self._quality
         ends = (source if source in impaired else "", target if target in impaired else "")
-        found = self._cache.get(ends)
-        if found is None:
-            found = reduce(worst_of, (impaired[end] for end in ends if end), self._quality)
-            self._cache[ends] = found
-        return found
+        quality = self._cache.get(ends)
+        if quality is None:
+            quality = reduce(worst_of, (impaired[end] for end in ends if end), self._quality)
+            self._cache[ends] = quality
+        return quality

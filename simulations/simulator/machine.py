@@ -143,17 +143,12 @@ class Machine:
         self.clock = Clock(timeline, offset_s=Random(f"{seed}/clock").uniform(10.0, 1e5))
         self.disk = Disk(Random(f"{seed}/disk"))
         self.node: StateMachine | None = None
-        self.life = Peer(name, 0)
+        self.identity = Peer(name, 0)
         """The daemon's latest identity."""
         self.identity_count = 0
         """The number of identities that the daemon has had."""
-        self.unmarked = False
-        """
-        Whether the daemon has stored an allocation since it last raised its rollback mark.
-
-        The *rollback mark* is a counter that peers store, so that they can detect a restored snapshot. While
-        this flag is set, they could not detect that a restore has lost that allocation.
-        """
+        self.has_unmarked_allocation = False
+        """Whether peers could miss a rollback, as they have not been told of the latest allocation."""
         self.paused = False
         self.stepwise = False
         """Whether effects are performed one at a time, instead of in batches with a group commit."""
@@ -190,7 +185,7 @@ class Machine:
         self._busy = False
         """Whether the daemon is waiting for a commit, or is spending the CPU time of a batch."""
         # The action that became due while the process was paused, and that runs when it resumes.
-        self._overdue: Callable[[], None] | None = None
+        self._deferred_action: Callable[[], None] | None = None
         # The local time of the node's last input. `show` reuses it, because a later time could cause effects.
         self._local_now = -math.inf
         # The virtual time of the scheduled wake-up, or infinity if there is none.
@@ -233,7 +228,7 @@ class Machine:
         assert self.node is None, f"{self.name} is already running"
         opened = self.disk.open()
         identity = next((record.peer for record in opened.records if isinstance(record, Identity)), None)
-        if any(isinstance(record, Left) and record.peer == self.life for record in opened.records):
+        if any(isinstance(record, Left) and record.peer == self.identity for record in opened.records):
             self.on_left(self)
         if identity is None:
             identity = Peer(self.name, self.incarnation_now | self._rng.getrandbits(10))
@@ -257,23 +252,23 @@ class Machine:
         self._make_node(identity, opened.records, self.settings.keyring)
         self._process_inputs()
 
-    def _make_node(self, life: Peer, records: Sequence[Record], keyring: KeyRing) -> None:
-        self.life = life
+    def _make_node(self, identity: Peer, records: Sequence[Record], keyring: KeyRing) -> None:
+        self.identity = identity
         rng = Random(f"{self.seed}/{self._starts}")
         session = Random(f"{self.seed}/{self._starts}/session").randbytes(SESSION_BYTES)
         settings = replace(self.settings, session=session, keyring=keyring)
-        self.node = self._call(self._restore, life, settings, rng, records, self._local_now)
+        self.node = self._call(self._restore, identity, settings, rng, records, self._local_now)
         self._wake_at = self.node.wake_at
 
     def _restart(self, effect: Restart) -> None:
         """Replaces the node with one that has a new identity, while the process keeps running."""
         records = self.disk.read()
-        life = next(record.peer for record in records if isinstance(record, Identity))
+        identity = next(record.peer for record in records if isinstance(record, Identity))
         self._starts += 1
         self._armed_at = math.inf
-        self._trace.note(self.name, "restart", f"{life} {len(records)}")
+        self._trace.note(self.name, "restart", f"{identity} {len(records)}")
         self.identity_count += 1
-        self._make_node(life, records, effect.keyring)
+        self._make_node(identity, records, effect.keyring)
         for request_id in [number for number, pending in self._pending.items() if pending.is_submitted]:
             self._timeline.after(0.0, self._pending.pop(request_id).callback, None)
         self.on_ownership(self)
@@ -333,9 +328,9 @@ class Machine:
         """Resumes the paused process."""
         self.paused = False
         self._trace.note(self.name, "resume")
-        overdue, self._overdue = self._overdue, None
-        if overdue is not None:
-            overdue()
+        action, self._deferred_action = self._deferred_action, None
+        if action is not None:
+            action()
         self._process_inputs()
 
     def reschedule_timer(self) -> None:
@@ -349,7 +344,7 @@ class Machine:
         self._trace.note(self.name, "end", reason)
         self.node = None
         self.paused = self._busy = False
-        self._overdue = None
+        self._deferred_action = None
         self._starts += 1  # invalidates all events that were scheduled for this process
         self._armed_at = math.inf
         self._packets = Inbox(clock=self.clock.read)
@@ -505,7 +500,7 @@ class Machine:
         if starts != self._starts:
             return
         if self.paused:  # the commit has finished, but a paused process cannot continue
-            self._overdue = partial(self._finish_commit, starts, persists, effects)
+            self._deferred_action = partial(self._finish_commit, starts, persists, effects)
             return
         self.disk.finish()
         self._busy = False
@@ -532,13 +527,13 @@ class Machine:
             self._trace.note(self.name, "persist", (persist.durability, persist.delete, persist.put))
             for record in persist.put:
                 if type(record) is Leased:
-                    self.unmarked = True
-                elif type(record) is RollbackMark and record.peer == self.life:
-                    self.unmarked = False
+                    self.has_unmarked_allocation = True
+                elif type(record) is RollbackMark and record.peer == self.identity:
+                    self.has_unmarked_allocation = False
         if any(type(record) in {Owned, ConfigRecord} for persist in persists for record in persist.put):
             self.on_ownership(self)
         if any(
-            type(record) is Left and record.peer == self.life
+            type(record) is Left and record.peer == self.identity
             for persist in persists
             for record in persist.put
         ):

@@ -58,7 +58,7 @@ class NodePool:
         """Deletes these Nodes, and permanently powers off their hosts."""
         self._register()
         machines = [self._world.machines[name] for name in names]
-        self._world.emit(RemovalRequested(self._world.now, tuple(machine.life for machine in machines)))
+        self._world.emit(RemovalRequested(self._world.now, tuple(machine.identity for machine in machines)))
         for name in names:
             del self._nodes[name]
             self._deleted.add(name)
@@ -73,7 +73,7 @@ class NodePool:
         """Adds the missing Nodes, backdated because a kubelet registers its Node before any daemon starts."""
         for name, machine in self._world.machines.items():
             if name not in self._nodes and name not in self._deleted:
-                created_s = (machine.life.incarnation >> INCARNATION_RANDOM_BITS) / 1000
+                created_s = (machine.identity.incarnation >> INCARNATION_RANDOM_BITS) / 1000
                 self._nodes[name] = NodeInfo(name, f"uid-{name}", created_s - CHECK_S)
 
     def _check(self) -> None:
@@ -135,7 +135,7 @@ class NodePool:
         """Records which deleted Nodes' daemons are removed, assuming one identity per machine."""
         newly_removed = sorted(self._deleted.intersection(names) - self._state.removed)
         if newly_removed:
-            identities = tuple(self._world.machines[name].life for name in newly_removed)
+            identities = tuple(self._world.machines[name].identity for name in newly_removed)
             self._world.emit(Removed(self._world.now, identities))
             self._state.removed.update(newly_removed)
 

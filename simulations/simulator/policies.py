@@ -109,7 +109,7 @@ def trim_reservations(pool: Pool) -> Pool:
         replace(addresses, reserved=subtract(_reserved_inside(addresses), addresses.excluded))
         for addresses in pool.ranges
     )
-    kept = tuple(
+    preallocations = tuple(
         preallocation
         for preallocation in pool.preallocations
         if any(
@@ -118,7 +118,7 @@ def trim_reservations(pool: Pool) -> Pool:
             for free in _usable_ranges(addresses)
         )
     )
-    return replace(pool, ranges=ranges, preallocations=kept)
+    return replace(pool, ranges=ranges, preallocations=preallocations)
 
 
 def _reserved_inside(pool_range: PoolRange) -> Iterator[Range]:
@@ -131,14 +131,14 @@ def _usable_ranges(pool_range: PoolRange) -> tuple[Range, ...]:
 
 def _with_reservations(pool_range: PoolRange, rng: Random) -> PoolRange:
     """Returns a copy of a range with one or two more reserved subranges, if it is large enough."""
-    found = [*pool_range.reserved]
+    reserved = [*pool_range.reserved]
     limit = sum(free.size for free in _usable_ranges(pool_range)) // RESERVED_DIVISOR // 2
     count = rng.randint(1, 2) if limit else 0
     for _ in range(count):
         free = rng.choice(_usable_ranges(pool_range))
         start = rng.randrange(free.start, free.stop)
-        found.append(Range(start, min(free.stop, start + rng.randint(1, min(3, limit)))))
-    return replace(pool_range, reserved=union(found))
+        reserved.append(Range(start, min(free.stop, start + rng.randint(1, min(3, limit)))))
+    return replace(pool_range, reserved=union(reserved))
 
 
 def _random_preallocations(ranges: Sequence[PoolRange], rng: Random) -> tuple[Preallocation, ...]:
@@ -173,11 +173,11 @@ class RequestOptions(NamedTuple):
 def random_request(pools: Sequence[Pool], rng: Random) -> RequestOptions:
     """Returns a random, possibly unsatisfiable, request for one of the pools. There must be a pool."""
     pool = rng.choice(pools)
-    named = (pool.name,) if rng.random() < 1 / 2 else ()
+    pool_names = (pool.name,) if rng.random() < 1 / 2 else ()
     generate = (
         _request_spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(REQUEST_GENERATORS)
     )
-    options = generate(pool, named, rng)
+    options = generate(pool, pool_names, rng)
     subject = _random_subject(rng)
     if options == RequestOptions(wants=(Want(),)) and not subject.labels:
         # Simulate a host that has routes for only one pool.
@@ -195,57 +195,57 @@ def _random_subject(rng: Random) -> Subject:
     )
 
 
-def _request_any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_any(pool: Pool, pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request for any permitted address, sometimes from a range that all nodes share."""
     roll, first = rng.random(), pool.ranges[0]
     if roll < 1 / 4:
         return RequestOptions(wants=())
-    if roll > 3 / 4 and named:
+    if roll > 3 / 4 and pool_names:
         within = Range(first.range.stop - max(1, first.range.size // 4), first.range.stop)
-        return RequestOptions(wants=(Want(first.family, named, (within,), ranged=True, shared=True),))
-    return RequestOptions(wants=(Want(pools=named, fallback=bool(named)),))
+        return RequestOptions(wants=(Want(first.family, pool_names, (within,), ranged=True, shared=True),))
+    return RequestOptions(wants=(Want(pools=pool_names, fallback=bool(pool_names)),))
 
 
-def _request_spanning(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_spanning(pool: Pool, _pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request for a range that ends inside the pool, and spans all lower pools and the gaps."""
     last = rng.choice(pool.ranges)
     within = Range(0, rng.randrange(last.range.start, last.range.stop) + 1)
     return RequestOptions(wants=(Want(last.family, (), (within,), ranged=True, shared=True),))
 
 
-def _request_by_label(_pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_by_label(_pool: Pool, _pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request that selects a pool by its labels."""
     return RequestOptions(wants=(Want(selector=rng.choice(("tier=gold", "tier=silver", "tier"))),))
 
 
-def _request_by_name(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_by_name(pool: Pool, pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request with a name, which gets the name's pre-allocated address if there is one."""
     names = [preallocation.name for preallocation in pool.preallocations] or NAMES
-    return RequestOptions(wants=(Want(pools=named),), name=rng.choice(names))
+    return RequestOptions(wants=(Want(pools=pool_names),), name=rng.choice(names))
 
 
-def _request_by_index(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_by_index(pool: Pool, _pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request by index. The address may be excluded, pre-allocated or out of range."""
     family = pool.ranges[0].family
     count = sum(addresses.range.size for addresses in pool.ranges if addresses.family is family)
     return RequestOptions(wants=(Want(family, pools=(pool.name,), index=rng.randint(0, count)),))
 
 
-def _request_exact(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_exact(pool: Pool, pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """
     Returns a request for a specific address, preferably a reserved or pre-allocated one.
 
     The request does not always carry the name that is entitled to the address.
     """
     names = _preallocated_names(pool)
-    candidates = [(addresses.family, each) for addresses in pool.ranges for each in addresses.reserved]
+    candidates = [(addresses.family, span) for addresses in pool.ranges for span in addresses.reserved]
     candidates += [(family, Range(address, address + 1)) for family, address in names]
     family, chosen = rng.choice(
         candidates or [(addresses.family, addresses.range) for addresses in pool.ranges]
     )
     address = rng.randrange(chosen.start, chosen.stop)
     name = names.get((family, address), "") if rng.random() < 2 / 3 else rng.choice(NAMES)
-    return RequestOptions(wants=(Want(family, named, (Range(address, address + 1),)),), name=name)
+    return RequestOptions(wants=(Want(family, pool_names, (Range(address, address + 1),)),), name=name)
 
 
 REQUEST_GENERATORS: tuple[Callable[[Pool, tuple[str, ...], Random], RequestOptions], ...] = (
@@ -280,8 +280,8 @@ def reserved_requests(pool: Pool) -> Iterator[RequestOptions]:
     for addresses in pool.ranges:
         special.update(
             (addresses.family, address)
-            for each in addresses.reserved
-            for address in range(each.start, each.stop)
+            for span in addresses.reserved
+            for address in range(span.start, span.stop)
         )
     for family, address in sorted(special):
         want = Want(family, (pool.name,), (Range(address, address + 1),), kind=kind_for(pool))
@@ -296,10 +296,10 @@ def landmarks_of_response(
         yield "node-limited"
     if not isinstance(response, Allocated):
         return
-    known = {pool.name: pool for pool in pools}
+    pools_by_name = {pool.name: pool for pool in pools}
     assignments = response.allocation.client_addresses
     for want, assigned in zip(request.wants or (Want(),) * len(assignments), assignments, strict=False):
-        pool = known.get(assigned.pool)
+        pool = pools_by_name.get(assigned.pool)
         if assigned.pool not in want.pools:
             yield "given-fallback" if want.pools else "given-selected"
         if pool is not None and request.name in {

@@ -102,17 +102,19 @@ def random_change(
         candidates = own if own and rng.random() < OWN_POOL_CHANCE else list(pools)
         name = rng.choice(unused_names) if creates or not candidates else rng.choice(candidates).name
     base = next((pool for pool in pools if pool.name == name), None)
-    wanted = _random_pool(name, rng) if base is None else rng.choice(KINDS)(base, rng)
-    if base is None and wanted is not None and policies:
-        wanted = random_policies(wanted, rng)
-    return ChangePool(name, base, wanted, drain=rng.random() < DRAIN_CHANCE, wait_s=rng.choice(WAITS_S))
+    new_definition = _random_pool(name, rng) if base is None else rng.choice(CHANGES)(base, rng)
+    if base is None and new_definition is not None and policies:
+        new_definition = random_policies(new_definition, rng)
+    return ChangePool(
+        name, base, new_definition, drain=rng.random() < DRAIN_CHANCE, wait_s=rng.choice(WAITS_S)
+    )
 
 
 def new_pool(world: World, name: str, addresses: str) -> ChangePool:
     """Returns a request to create a manual pool with one range, and adds its ring to the observed rings."""
-    wanted = parse_pool({"name": name, "ranges": [addresses], "manual": True})
-    world.rings = tuple(sorted({*world.rings, *rings_of([wanted])}))
-    return ChangePool(name, None, wanted)
+    new_definition = parse_pool({"name": name, "ranges": [addresses], "manual": True})
+    world.rings = tuple(sorted({*world.rings, *rings_of([new_definition])}))
+    return ChangePool(name, None, new_definition)
 
 
 def random_block_request(pools: Sequence[Pool], rng: Random) -> Allocate | None:
@@ -138,10 +140,12 @@ def random_block_request(pools: Sequence[Pool], rng: Random) -> Allocate | None:
     return Allocate(rng.choice(unused_names), NESTED, (want,), dry_run=True)
 
 
-def pool_of_block(found: Allocation) -> ChangePool:
+def pool_of_block(allocation: Allocation) -> ChangePool:
     """Returns a request to create a pool in an allocated block, named after the allocation's key."""
-    pieces = [PoolRange(address.family, address.range, address.family.bits) for address in found.addresses]
-    pool = replace(_pool(found.key, found.network, pieces), kind=PrefixKind.POOL.value)
+    pieces = [
+        PoolRange(address.family, address.range, address.family.bits) for address in allocation.addresses
+    ]
+    pool = replace(_pool(allocation.key, allocation.network, pieces), kind=PrefixKind.POOL.value)
     return ChangePool(pool.name, None, pool)
 
 
@@ -217,7 +221,7 @@ def _delete(_pool: Pool, _rng: Random) -> None:
     """Returns None, which deletes the pool."""
 
 
-KINDS: tuple[Callable[[Pool, Random], Pool | None], ...] = (
+CHANGES: tuple[Callable[[Pool, Random], Pool | None], ...] = (
     _grow,
     _grow,
     _shrink,

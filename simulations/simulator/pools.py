@@ -43,12 +43,12 @@ def reported_pools(views: Mapping[str, View], before: tuple[Pool, ...]) -> tuple
 
 def pools_at(pools: Iterable[Pool], address: tuple[RingId, Range]) -> list[Pool]:
     """Returns the pools that overlap a range of a ring, in their original order."""
-    ring, wanted = address
+    ring, span = address
     return [
         pool
         for pool in pools
         if any(
-            RingId(pool.network, addresses.family) == ring and addresses.range.meet(wanted)
+            RingId(pool.network, addresses.family) == ring and addresses.range.meet(span)
             for addresses in pool.ranges
         )
     ]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from simulations.checkers.resilience import weaknesses
 from simulations.simulator.absence import has_majority
-from simulations.simulator.facts import Quiet
+from simulations.simulator.facts import ClusterAdapted
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.decisions.electors import next_electors
@@ -28,19 +28,17 @@ def wait_for_adaptation(stage: SimulatedStage) -> None:
     world, state = stage.world, stage.fault_state
 
     def is_adapted() -> bool:
-        quiet = _quiet_fact(state)
-        return quiet is None or not any(weaknesses(quiet))
+        cluster = _describe_cluster(state)
+        return cluster is None or not any(weaknesses(cluster))
 
     check_s = world.allocation.member_check_s
     stage.wait(is_adapted, ADAPTATION_CHECKS * check_s, check_s)
-    if (quiet := _quiet_fact(state)) is not None:
-        world.emit(quiet)
+    if (cluster := _describe_cluster(state)) is not None:
+        world.emit(cluster)
 
 
-def _quiet_fact(state: FaultState) -> Quiet | None:
-    """
-    Describes the electors and members according to the daemons' disks, or returns None without a quorum.
-    """
+def _describe_cluster(state: FaultState) -> ClusterAdapted | None:
+    """Describes the cluster according to the daemons' disks, or returns None if it has no quorum."""
     world = state.world
     if not has_majority(world):
         return None
@@ -48,20 +46,20 @@ def _quiet_fact(state: FaultState) -> Quiet | None:
     records = [record for machine in running for record in machine.disk.read()]
     configs = (record.config for record in records if isinstance(record, ConfigRecord))
     config = max(configs, key=lambda config: config.number)
-    live = frozenset(machine.life for machine in running)
+    live = frozenset(machine.identity for machine in running)
     staying = {
-        machine.life: Candidacy(zone=world.zones.get(machine.name, ""))
+        machine.identity: Candidacy(zone=world.zones.get(machine.name, ""))
         for machine in running
         if machine.name not in state.cordons
     }
     # Each elector stores a roster of the members. Count only the members that all running electors know.
-    running_electors = (machine for machine in running if machine.life in config.electors)
+    running_electors = (machine for machine in running if machine.identity in config.electors)
     rosters = [
         {record.peer for record in machine.disk.read() if isinstance(record, RosterEntry)}
         for machine in running_electors
     ]
     members = set.intersection(*rosters).union(config.electors)
-    return Quiet(
+    return ClusterAdapted(
         when=world.now,
         electors=config.electors,
         live=live,

@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 
 from simulations.checkers.base import Address
 from simulations.simulator.clients import RETRY_S
-from simulations.simulator.facts import RecordAsked, RecordKind, RecordResult
+from simulations.simulator.facts import RecordKind, RecordRequested, RecordResult
 from simulations.simulator.health import HealthMonitor
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
@@ -152,27 +152,27 @@ class RecordClients:
 
         This includes keys that a daemon has renamed to `KEY of NODE` because it had a duplicate.
         """
-        found = []
+        matches = []
         for machine in self._world.running():
             listing = machine.show(GetAllocations()) if machine.idle else None
             listed = listing.allocations if isinstance(listing, Allocations) else ()
-            found += [
+            matches += [
                 (machine, allocation)
                 for allocation in listed
                 if client.key in {allocation.name, allocation.key.partition(" of ")[0]}
             ]
-        return found
+        return matches
 
     def clean_up(self) -> bool:
         """Releases all of the clients' records without checking them. Returns whether none were left."""
         is_complete = all(machine.idle for machine in self._world.running())
-        found = [(client, *each) for client in self.by_key.values() for each in self.find(client)]
-        for client, machine, allocation in found:
+        matches = [(client, *match) for client in self.by_key.values() for match in self.find(client)]
+        for client, machine, allocation in matches:
             if not client.is_busy and machine.running:
                 report_result = self._report_request(client, machine, is_allocation=False)
                 report_result(None, set(), None)
                 self._send(machine, Release(allocation.key), lambda _response: None)
-        return is_complete and not found
+        return is_complete and not matches
 
     def _report_request(
         self, client: RecordClient, machine: Machine, *, is_allocation: bool
@@ -181,7 +181,7 @@ class RecordClients:
         assert not client.is_busy
         world, was_healthy = self._world, self._monitor.is_healthy
         client.is_busy = True
-        world.emit(RecordAsked(world.now, client.key, client.kind, machine.name, is_allocation))
+        world.emit(RecordRequested(world.now, client.key, client.kind, machine.name, is_allocation))
 
         def report_result(
             addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None

@@ -92,12 +92,14 @@ class _Workload:
         if self.is_stopped:
             return
         if world.running():
-            known, machine = list(self._clients.by_key.values()), rng.choice(world.running())
+            clients, machine = list(self._clients.by_key.values()), rng.choice(world.running())
             # The more clients exist, the less likely is a new one.
-            if rng.randrange(CLIENTS_MAX) >= len(known):
+            if rng.randrange(CLIENTS_MAX) >= len(clients):
                 kind = rng.choice(KINDS)
-                self._send_request(self._clients.add(f"{kind}-{len(known) + 1}", kind, machine.name), machine)
-            elif not (client := rng.choice(known)).is_busy:
+                self._send_request(
+                    self._clients.add(f"{kind}-{len(clients) + 1}", kind, machine.name), machine
+                )
+            elif not (client := rng.choice(clients)).is_busy:
                 self._send_request(client, machine)
         world.timeline.after(rng.expovariate(self._rate), self.start)
 
@@ -123,10 +125,10 @@ class _Workload:
             self._clients.release(client, machine, everywhere=False)
             return
         # While a member is down, only the daemon that has the record can confirm its release.
-        found = self._clients.find(client)
+        matches = self._clients.find(client)
         is_settled = not self._stage.records.monitor.unremoved() and not self._stage.fault_state.gone
-        if len(found) == 1 and is_settled and self._rng.random() < 1 / 2:
-            self._clients.release(client, found[0][0], everywhere=False)
+        if len(matches) == 1 and is_settled and self._rng.random() < 1 / 2:
+            self._clients.release(client, matches[0][0], everywhere=False)
         else:
             self._clients.release(client, machine, everywhere=True)
 

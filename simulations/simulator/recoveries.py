@@ -89,11 +89,11 @@ def is_witnessed(world: World, machine: Machine, witnesses: int) -> bool:
     A daemon raises its *rollback mark*, a counter, after it has allocated addresses. A peer that has the
     latest mark can therefore detect a rollback of the daemon's disk.
     """
-    own_mark = _stored_mark(machine, machine.life)
+    own_mark = _stored_mark(machine, machine.identity)
     witness_count = sum(
-        _stored_mark(other, machine.life) == own_mark for other in world.running() if other is not machine
+        _stored_mark(other, machine.identity) == own_mark for other in world.running() if other is not machine
     )
-    return not machine.unmarked and witness_count >= witnesses
+    return not machine.has_unmarked_allocation and witness_count >= witnesses
 
 
 def _stored_mark(machine: Machine, peer: Peer) -> int:

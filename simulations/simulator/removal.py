@@ -151,7 +151,7 @@ class Removal:
         self._force = force
         self._needs_survivors = False
         """Whether the request must list all surviving daemons, because a daemon has asked for that."""
-        self._lost_identities = {name: self._world.machines[name].life for name in self._names}
+        self._lost_identities = {name: self._world.machines[name].identity for name in self._names}
         """The identity that each lost machine had when it was added to the command, by machine name."""
         self._unknown_to: dict[str, set[str]] = {name: set() for name in self._names}
         """For each member to be removed, the daemons that do not know it."""
@@ -226,9 +226,11 @@ class Removal:
     def _handle_progress(self, progress: DecisionProgress) -> None:
         """Extends the command if the removal is still waiting, and otherwise records who was removed."""
         self.waiting_for = f"waits for {', '.join(progress.awaited)}; {progress.detail}"
-        named = {*self._asked_names, *self._asked_identities}
-        in_progress = [peer for peer in progress.fenced if named & {peer.name, str(peer)}]
-        if in_progress or not named <= {name for peer in progress.removed for name in (peer.name, str(peer))}:
+        requested = {*self._asked_names, *self._asked_identities}
+        in_progress = [peer for peer in progress.fenced if requested & {peer.name, str(peer)}]
+        if in_progress or not requested <= {
+            name for peer in progress.removed for name in (peer.name, str(peer))
+        }:
             self._needs_survivors = self._needs_survivors or progress.needs_survivors
             self._awaited = set(() if progress.busy else progress.awaited)
             for name in progress.awaited:
@@ -261,7 +263,7 @@ class Removal:
         if awaited in self._state.gone:
             if awaited not in self._names:
                 self._names.append(awaited)
-                self._lost_identities[awaited] = self._world.machines[awaited].life
+                self._lost_identities[awaited] = self._world.machines[awaited].identity
             return
         name, _, incarnation = awaited.partition("#")
         if incarnation and awaited not in self._identities:
@@ -277,7 +279,7 @@ class Removal:
         for name in [
             unknown for unknown, daemons in self._unknown_to.items() if daemons.issuperset(survivors)
         ]:
-            self._names = [kept for kept in self._names if kept != name]
+            self._names = [other for other in self._names if other != name]
             self._identities.discard(name)
         if not self._names and not self._identities:
             self.done = True

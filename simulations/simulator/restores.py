@@ -65,7 +65,7 @@ class _Restore:
         self._elector = elector
         self._rng = rng
         self._snapshot = state.snapshot(elector)
-        self._life = elector.life
+        self._identity = elector.identity
 
     def begin(self) -> bool:
         """
@@ -75,10 +75,10 @@ class _Restore:
         """
         elector, running = self._elector, self._world.running()
         progress = progress_of(elector) if elector.idle and is_ready(elector) else None
-        if progress is None or elector.life not in progress.electors or self._state.powered_off_until:
+        if progress is None or elector.identity not in progress.electors or self._state.powered_off_until:
             return False
         others = [
-            machine for machine in running if machine is not elector and machine.life in progress.electors
+            machine for machine in running if machine is not elector and machine.identity in progress.electors
         ]
         # A minimal quorum is the elector plus half of all electors, and some elector must remain outside it.
         if not 0 < len(progress.electors) // 2 < len(others):
@@ -105,8 +105,13 @@ class _Restore:
         """Rolls the elector back if the first decision was made, and boots the machines that missed it."""
         state, elector = self._state, self._elector
         state.clients.cordoned.discard(elector.name)
-        is_spared = elector.name in {*state.gone, state.seeds[0]} or elector.life != self._life
-        if isinstance(response, PoolChanged) and not state.is_over and not is_spared and not elector.unmarked:
+        is_spared = elector.name in {*state.gone, state.seeds[0]} or elector.identity != self._identity
+        if (
+            isinstance(response, PoolChanged)
+            and not state.is_over
+            and not is_spared
+            and not elector.has_unmarked_allocation
+        ):
             self._power_off([machine for machine in informed if machine.name not in state.gone])
             state.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])
             state.count("elector-restored")

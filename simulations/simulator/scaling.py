@@ -29,8 +29,8 @@ REPEAT_S = 1.0
 def scale_down(state: FaultState, rng: Random) -> str:
     """Starts the `scale-down` fault, which occurs at most once. The lost nodes' daemons are then removed."""
     world = state.world
-    ways = rng.choice(ANNOUNCEMENTS) if rng.random() < 2 / 3 else ()
-    notice_s = rng.choice((0.3, 3.0)) if ways else 0.0
+    methods = rng.choice(ANNOUNCEMENTS) if rng.random() < 2 / 3 else ()
+    notice_s = rng.choice((0.3, 3.0)) if methods else 0.0
 
     def begin(survivor: Machine) -> None:
         others = [name for name in world.machines if name not in {*state.gone, survivor.name}]
@@ -39,7 +39,7 @@ def scale_down(state: FaultState, rng: Random) -> str:
         state.count("scaled-down")
         departing = [world.machines[name] for name in rng.sample(others, rng.randint(1, len(others)))]
         make_only_seed(state, survivor)
-        announce(state, departing, ways)
+        announce(state, departing, methods)
         world.timeline.after(notice_s, end, survivor, departing)
 
     def end(survivor: Machine, departing: Sequence[Machine]) -> None:
@@ -50,7 +50,7 @@ def scale_down(state: FaultState, rng: Random) -> str:
             state.remove(names, survivor.name, rng)
 
     state.every_on_random_machine(state.until / 3, rng, begin)
-    return f"announced by {' and '.join(ways)}, {notice_s:g} s before" if ways else "unannounced"
+    return f"announced by {' and '.join(methods)}, {notice_s:g} s before" if methods else "unannounced"
 
 
 def _knows_all(machine: Machine, names: Sequence[str]) -> bool:
@@ -59,9 +59,7 @@ def _knows_all(machine: Machine, names: Sequence[str]) -> bool:
 
 
 def make_only_seed(state: FaultState, machine: Machine) -> None:
-    """
-    Makes a machine the daemon through which all others join. Faults never destroy the disk of that seed.
-    """
+    """Makes a machine the seed through which all others join. No fault destroys the disk of that seed."""
     state.seeds = (machine.name,)
     for other in state.world.machines.values():
         join = tuple(dict.fromkeys((*other.settings.join, machine.settings.endpoint)))
@@ -71,14 +69,14 @@ def make_only_seed(state: FaultState, machine: Machine) -> None:
                 other.ask(state.world.next_request(), SetJoin(join), lambda _result: None)
 
 
-def announce(state: FaultState, departing: Sequence[Machine], ways: Sequence[str]) -> None:
+def announce(state: FaultState, departing: Sequence[Machine], methods: Sequence[str]) -> None:
     """Drains machines and announces their departure in the given ways, until they are lost or uncordoned."""
     world, names = state.world, tuple(sorted(machine.name for machine in departing))
-    if not ways:
+    if not methods:
         return
     for machine in departing:
         state.clients.drain(machine)
-        if CORDON in ways:
+        if CORDON in methods:
             state.cordon(machine)
 
     def replace_electors() -> None:
@@ -87,5 +85,5 @@ def announce(state: FaultState, departing: Sequence[Machine], ways: Sequence[str
                 leader.ask(world.next_request(), ReplaceElectors(names), lambda _result: None)
             world.timeline.after(REPEAT_S, replace_electors)
 
-    if CONTROLLER in ways:
+    if CONTROLLER in methods:
         replace_electors()

@@ -64,9 +64,7 @@ class SteadyState:
         """The records that every member has on its disk."""
 
     def own(self, member: Peer) -> list[Record]:
-        """
-        Returns the records that only this member has on its disk, apart from the addresses of its peers.
-        """
+        """Returns the records that are specific to a member's disk, apart from its peers' addresses."""
         return [Identity(member), *(self._roster if member in self._electors else ())]
 
 

@@ -115,9 +115,9 @@ class _Search:
         while len(remaining) > 1:
             size = math.ceil(len(remaining) / parts_count)
             parts = [remaining[begin : begin + size] for begin in range(0, len(remaining), size)]
-            found = next((rest for rest in _complements(parts) if self._fails_with(rest)), None)
-            if found is not None:
-                remaining, parts_count = found, max(parts_count - 1, 2)
+            failing_subset = next((rest for rest in _complements(parts) if self._fails_with(rest)), None)
+            if failing_subset is not None:
+                remaining, parts_count = failing_subset, max(parts_count - 1, 2)
             elif size == 1:
                 return
             else:

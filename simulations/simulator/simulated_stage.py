@@ -23,7 +23,7 @@ from simulations.checkers.majority import HEALTHY_COMMIT_S
 from simulations.simulator import faults
 from simulations.simulator.clients import EXPIRED_TTLS, TRANSFERRED, Client, ClientBehaviour, Clients
 from simulations.simulator.cluster_keys import NameClients
-from simulations.simulator.facts import Connected
+from simulations.simulator.facts import QuorumConnected
 from simulations.simulator.host_faults import FaultState, HostSnapshot
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
@@ -351,7 +351,7 @@ class SimulatedStage:
 
     def expect_majority(self) -> None:
         self.expect_healthy_disks()
-        self.world.emit(Connected(self.world.now))
+        self.world.emit(QuorumConnected(self.world.now))
 
     def expect_healthy_disks(self) -> None:
         """Limits the duration of all future commits, because a stalled disk would be another fault."""
@@ -370,7 +370,7 @@ class SimulatedStage:
 
     def settle(self) -> None:
         """Ends all faults and waits for convergence, for `SETTLE_ROUNDS` plus the backlog of slow links."""
-        self.world.emit(Connected(self.world.now, holds=False))
+        self.world.emit(QuorumConnected(self.world.now, begins=False))
         faults.end(self.fault_state)
         self.observer.mark("cut", "healed")
         for machine in self.world.machines.values():
@@ -450,16 +450,16 @@ class SimulatedStage:
         first = next(iter(views.values()))
         pools = [pool.name for pool in self.clients.client_pools()]
         used = sum(view.used.get(name, 0) for view in views.values() for name in pools)
-        fenced = sum(min(view.withheld, view.lent) for view in views.values())
+        withheld = sum(min(view.withheld, view.lent) for view in views.values())
         reserved = sum(view.reserved for view in views.values())
         # Take the maximum, because some daemons may not know yet who received the addresses of a daemon that
         # left.
         unreachable = max(view.unreachable for view in views.values())
-        expected = first.size - unreachable - used - fenced - reserved
+        expected = first.size - unreachable - used - withheld - reserved
         if (
             expected > EXHAUST_MAX
             or self.checkers.violations
-            or not all(map(_is_usable, self.clients.client_pools()))
+            or not all(map(_is_fully_allocatable, self.clients.client_pools()))
         ):
             return
         names = self._rng.sample(list(views), min(len(views), FINAL_DAEMONS_MAX))
@@ -480,7 +480,7 @@ class SimulatedStage:
             if client.machine.name == name
             and client.size
             and not client.leaving
-            and client.life == client.machine.life
+            and client.identity == client.machine.identity
             if not self._may_be_lost(client)
         }
 
@@ -576,17 +576,17 @@ class SimulatedStage:
     def _machines(self, names: Sequence[str]) -> list[Machine]:
         return [self.world.machines[name] for name in names]
 
-    def wait(self, holds: Callable[[], bool], seconds: float, slice_s: float = 0.2) -> bool:
+    def wait(self, condition: Callable[[], bool], seconds: float, slice_s: float = 0.2) -> bool:
         """Advances time until a condition holds, for at most `seconds`, and returns whether it holds."""
         until = self.world.now + seconds
-        while not holds():
+        while not condition():
             if self.world.now >= until:
                 return False
             self.world.timeline.run(self.world.now + slice_s)
         return True
 
 
-def _is_usable(pool: Pool) -> bool:
+def _is_fully_allocatable(pool: Pool) -> bool:
     """Returns whether plain requests can allocate all of a pool's addresses."""
     return not (is_dual_stack(pool) or pool.disabled or pool.node_limit is not None or pool.per_node)
 

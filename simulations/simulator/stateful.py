@@ -126,9 +126,7 @@ class StatefulSets:
         return name.pod
 
     def _move(self, name: _Name) -> None:
-        """
-        Deletes a name's pod, or starts a new one on a random node if it has none. Two calls move the name.
-        """
+        """Deletes a name's pod, or starts one on a random node if it has none. Two calls move a name."""
         if name.pod is not None and self._has_pod(name):
             self._clients.leave(name.pod)
         else:

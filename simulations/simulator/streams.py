@@ -60,10 +60,10 @@ class Streams:
         self._drop_incoming(send_reset=not silent)
 
     def _drop_incoming(self, *, send_reset: bool) -> None:
-        known = list(self._listener.incoming)
+        incoming = list(self._listener.incoming)
         self._listener.incoming.clear()
         if send_reset:
-            for connection in known:
+            for connection in incoming:
                 connection.refuse()
 
     def _has_idled_out(self, connection: Connection) -> bool:

@@ -130,8 +130,8 @@ def _never_reached_row(reached: Mapping[str, int]) -> list[str]:
 def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
     """Returns the sum of the counts for each name. Unlike the addition of `Counter`s, it keeps zeros."""
     sums: dict[str, int] = {}
-    for each in counts:
-        for name, number in each.items():
+    for counter in counts:
+        for name, number in counter.items():
             sums[name] = sums.get(name, 0) + number
     return sums
 

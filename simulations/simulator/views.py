@@ -78,7 +78,9 @@ def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tup
     """Returns the runs that a daemon claims to own, by ring, or None if it is neither ready nor leaving."""
     if not has_valid_ownership(machine):
         return None
-    return {ring: tuple(run for run in runs_of(machine, ring) if run.owner == machine.life) for ring in rings}
+    return {
+        ring: tuple(run for run in runs_of(machine, ring) if run.owner == machine.identity) for ring in rings
+    }
 
 
 def progress_of(machine: Machine, names: Iterable[str] = ()) -> DecisionProgress | None:
@@ -152,7 +154,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
     allocations = listing.allocations if isinstance(listing, Allocations) else ()
     pools = tuple(pool.pool for pool in status.pools)
     return View(
-        life=machine.life,
+        identity=machine.identity,
         serving=status.ready or status.state == "leaving",
         rings={ring: runs_of(machine, ring) for ring in sorted({*rings, *for_names})},
         free={pool.pool.name: pool.free for pool in status.pools},

@@ -20,20 +20,20 @@ from ring.address import Range
 from ring.ring import Peer
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
-    Began,
-    Changed,
-    Changing,
+    DaemonExited,
     Departed,
-    Down,
-    Elected,
+    ElectorsReport,
     Fact,
     KeyAllocated,
     KeyReleased,
+    KeyRequested,
     Moved,
-    Owns,
+    OwnershipReport,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
     RecordsLost,
     Refused,
+    RunStarted,
 )
 from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.network import Network, Quality
@@ -176,7 +176,7 @@ class World:
         self.allocation = AllocationSettings.preset(layout.preset)
         if Random(f"{seed}/pages").random() < SMALL_PAGES_CHANCE:
             self.allocation = replace(self.allocation, names_per_page=2)
-        emit(Began(0.0, layout.pools))
+        emit(RunStarted(0.0, layout.pools))
 
     @property
     def now(self) -> float:
@@ -265,9 +265,9 @@ class World:
     def set_keys(self, machine: Machine, ring: KeyRing) -> None:
         """Sets a daemon's encryption keys, both for the running process and for later starts."""
         machine.settings = replace(machine.settings, keyring=ring)
-        known = self.trace.keyring.keys
-        new_keys = [key for key in ring.keys if key not in known]
-        self.trace.keyring = KeyRing((*new_keys, *known)[:KEYS_MAX])
+        known_keys = self.trace.keyring.keys
+        new_keys = [key for key in ring.keys if key not in known_keys]
+        self.trace.keyring = KeyRing((*new_keys, *known_keys)[:KEYS_MAX])
         if machine.running:
             machine.ask(self.next_request(), SetKeyring(ring), lambda _result: None)
 
@@ -282,18 +282,18 @@ class World:
 
     def _on_exit(self, machine: Machine, reason: str) -> None:
         self._reported_ranges.pop(machine.name, None)
-        self.emit(Down(self.now, machine.name))
+        self.emit(DaemonExited(self.now, machine.name))
         self.on_end(machine, reason)
 
     def _on_left(self, machine: Machine) -> None:
-        if machine.life not in self.departed:
-            self.departed.add(machine.life)
-            self.emit(Departed(self.now, machine.name, machine.life))
+        if machine.identity not in self.departed:
+            self.departed.add(machine.identity)
+            self.emit(Departed(self.now, machine.name, machine.identity))
 
     def _on_report(self, machine: Machine, report: Report) -> None:
         if report.event == "next-life":  # the new identity reports no ranges until it is ready
             self._reported_ranges.pop(machine.name, None)
-            self.emit(Owns(self.now, machine.name, machine.life, {}, 0, {}))
+            self.emit(OwnershipReport(self.now, machine.name, machine.identity, {}, 0, {}))
         if report.event == "name-moved":
             self.on_name_granted(machine)
 
@@ -302,12 +302,12 @@ class World:
         self.on_ownership()
         if len(self.machines) > FULL_CHECKS_MAX or not self.serving(machine):
             return
-        name, life, progress = machine.name, machine.life, progress_of(machine)
+        name, identity, progress = machine.name, machine.identity, progress_of(machine)
         if progress is None:
             return
-        if self._reported_electors.get(name) != (life, progress.number):
-            self._reported_electors[name] = life, progress.number
-            self.emit(Elected(self.now, name, life, progress.number, progress.electors))
+        if self._reported_electors.get(name) != (identity, progress.number):
+            self._reported_electors[name] = identity, progress.number
+            self.emit(ElectorsReport(self.now, name, identity, progress.number, progress.electors))
         runs = owned_by(machine, self.rings)
         if runs is None:
             return
@@ -315,7 +315,7 @@ class World:
         if self._reported_ranges.get(name) != (generations, progress.number):
             self._reported_ranges[name] = generations, progress.number
             ranges = {ring: tuple(run.range for run in runs[ring]) for ring in runs}
-            self.emit(Owns(self.now, name, life, ranges, progress.number, generations))
+            self.emit(OwnershipReport(self.now, name, identity, ranges, progress.number, generations))
 
     def _measure(self, machine: Machine, request: Request) -> int | None:
         if not isinstance(request, Allocate) or len(self.machines) > FULL_CHECKS_MAX:
@@ -338,11 +338,11 @@ class World:
             durable, allocate_request = request.durable, request
             size = max((1 << _block_bits(want) for want in request.wants), default=1)
         labels = machine.settings.allocation.node_labels
-        asked = Asked(
+        asked = KeyRequested(
             self.now,
             number,
             machine.name,
-            machine.life,
+            machine.identity,
             key,
             is_allocation,
             durable,
@@ -369,12 +369,16 @@ class World:
         """Sends a pool change to a running daemon, and reports the request and its result to the checkers."""
         number = self.next_request()
         is_repeat = request.base == request.wanted
-        self.emit(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
+        self.emit(
+            PoolChangeRequested(
+                self.now, number, request.name, request.wanted, _only_adds(request), is_repeat
+            )
+        )
 
         def on_result(result: RequestResult | None) -> None:
             match None if result is None else result.response:
                 case PoolChanged(pool):
-                    self.emit(Changed(self.now, number, pool))
+                    self.emit(PoolChangeConfirmed(self.now, number, pool))
                 case Refusal(reason, detail):
                     self.emit(Refused(self.now, number, str(reason), detail))
                 case _:
@@ -425,9 +429,11 @@ class World:
                 free_before = result.free_before
                 self.emit(KeyAllocated(now, number, addresses, result.immediate, free_before, guaranteed_s))
             case Released(allocations):
-                taken = tuple(address for allocation in allocations for address in addresses_of(allocation))
-                self._released_at.update(dict.fromkeys(taken, now))
-                self.emit(KeyReleased(now, number, taken))
+                released = tuple(
+                    address for allocation in allocations for address in addresses_of(allocation)
+                )
+                self._released_at.update(dict.fromkeys(released, now))
+                self.emit(KeyReleased(now, number, released))
             case Refusal(reason, detail):
                 self.emit(Refused(now, number, str(reason), detail, result.free_before))
                 self._count_failure(str(reason), is_allocation)

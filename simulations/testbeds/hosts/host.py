@@ -79,7 +79,7 @@ class Host:
         """
         self.name = name
         self.daemon = Daemon(plan)
-        self.life = Peer(plan.name, 0)
+        self.identity = Peer(plan.name, 0)
         """The most recent identity that the daemon has reported."""
         self.paused = False
         self.expected = False

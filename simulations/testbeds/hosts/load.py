@@ -4,9 +4,9 @@ Generates client load on real hosts by acting as their container runtimes.
 Each test pod gets addresses from a CNI ADD, holds them for a random time, and releases them with a DEL.
 Before a DEL, the runtime calls CHECK to find out whether the daemon still has the allocation.
 
-Every ADD and DEL is recorded in the journal as two facts for the invariant checkers. `Asked` precedes the
-call. It is followed by `Given` for an allocation, `Taken` for a release, `Refused` for a rejection, or
-`Vanished` if the outcome is unknown.
+Every ADD and DEL is recorded in the journal as two facts for the invariant checkers. `KeyRequested` precedes
+the call. It is followed by `KeyAllocated` for an allocation, `KeyReleased` for a release, `Refused` for a
+rejection, or `Abandoned` if the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from random import Random
 
 from cni.codes import Code
 from ring.address import Range, parse_address
-from simulations.simulator.facts import Abandoned, Asked, KeyAllocated, KeyReleased, PowerLost, Refused
+from simulations.simulator.facts import Abandoned, KeyAllocated, KeyReleased, KeyRequested, PowerLost, Refused
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.host import Host, Pod, addresses_in
 from simulations.testbeds.hosts.journal import Journal
@@ -145,7 +145,7 @@ class Clients:
             for pod in self.pods_of(host):
                 if pod.container not in known:
                     number = self._record_request(host, pod, is_allocation=False)
-                    self._journal.record(partial(Abandoned, request=number))
+                    self._journal.record(partial(Abandoned, request_id=number))
                     self._forget_lost_pod(host, pod)
             host.lost = [pod for pod in pods if pod.container not in self._pods]
 
@@ -306,10 +306,10 @@ class Clients:
             is_alive = host.power_failure_count == power_failures
             if is_alive:
                 self._journal.record(
-                    partial(KeyAllocated, request=number, addresses=addresses, immediate=False)
+                    partial(KeyAllocated, request_id=number, addresses=addresses, immediate=False)
                 )
             else:  # the host lost power during the call, so the pod is gone
-                self._journal.record(partial(Abandoned, request=number))
+                self._journal.record(partial(Abandoned, request_id=number))
         if not is_alive:
             self._run_del(host, pod)
         return is_alive
@@ -320,9 +320,9 @@ class Clients:
         with self._changed:
             self._journal.failures[str(reason or "no-answer")] += 1
             if reason is None:
-                self._journal.record(partial(Abandoned, request=number))
+                self._journal.record(partial(Abandoned, request_id=number))
             else:
-                self._journal.record(partial(Refused, request=number, reason=str(reason), detail=detail))
+                self._journal.record(partial(Refused, request_id=number, reason=str(reason), detail=detail))
         if reason is None:  # the ADD may have allocated something, so a runtime must send a DEL
             self._run_del(host, pod)
         else:
@@ -344,12 +344,12 @@ class Clients:
             try:
                 host.delete(pod)
             except PluginError:  # the plugin was killed by a power failure, so retry
-                self._journal.record(partial(Abandoned, request=number))
+                self._journal.record(partial(Abandoned, request_id=number))
                 continue
             if confirmed is None:
-                self._journal.record(partial(Abandoned, request=number))
+                self._journal.record(partial(Abandoned, request_id=number))
             else:
-                self._journal.record(partial(KeyReleased, request=number, addresses=confirmed))
+                self._journal.record(partial(KeyReleased, request_id=number, addresses=confirmed))
             break
         self._remove_namespace(pod)
 
@@ -372,7 +372,12 @@ class Clients:
         number, key = self._journal.next_request(), host.key(pod)
         self._journal.record(
             partial(
-                Asked, request=number, machine=host.name, life=host.life, key=key, is_allocation=is_allocation
+                KeyRequested,
+                request_id=number,
+                machine=host.name,
+                identity=host.identity,
+                key=key,
+                is_allocation=is_allocation,
             )
         )
         return number

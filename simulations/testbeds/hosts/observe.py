@@ -55,7 +55,7 @@ def _fetch_view(host: Host, rings: Sequence[RingId]) -> View | None:
     if current_rings is None:
         return None
     return View(
-        life=_peer(status["name"], status["incarnation"]),
+        identity=_peer(status["name"], status["incarnation"]),
         serving=status["ready"],
         rings=current_rings,
         free={pool["name"]: pool["free"] for pool in status["pools"]},

@@ -20,7 +20,7 @@ from pathlib import Path
 from random import Random
 
 from simulations.checkers.convergence import disagreements
-from simulations.simulator.facts import Departed, Down, RecordsLost, RemovalRequested, View
+from simulations.simulator.facts import DaemonExited, Departed, RecordsLost, RemovalRequested, View
 from simulations.simulator.pools import size_of
 from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.stage import UnsupportedError
@@ -272,9 +272,9 @@ class HostStage:
         self.clients.release(names)
         self._retired.update(names)
         for name in names:
-            life = self._hosts[name].life
+            identity = self._hosts[name].identity
             self._take_down([name], "stop", "told to leave", self._leave)
-            self.journal.record(partial(Departed, machine=name, life=life))
+            self.journal.record(partial(Departed, machine=name, identity=identity))
 
     def start(self, *names: str) -> None:
         """Restarts the given daemons if they are down, unless they have left the cluster."""
@@ -304,7 +304,7 @@ class HostStage:
         """
         self.journal.mark("phase", (at, *names), f"{at} is asked to remove {' '.join(names)}")
         self.journal.record(
-            partial(RemovalRequested, identities=tuple(self._hosts[name].life for name in names))
+            partial(RemovalRequested, identities=tuple(self._hosts[name].identity for name in names))
         )
         deadline = time.monotonic() + wait_s
         survivors: list[str] | None = None
@@ -521,7 +521,7 @@ class HostStage:
                 self.journal.report_violation(
                     "node", f"the daemon of {name} exited unexpectedly; its last log line was: {last_line}"
                 )
-                self.journal.record(partial(Down, machine=name))
+                self.journal.record(partial(DaemonExited, machine=name))
                 host.expected = False
         return self.watcher.observe(self._connectivity(), settled=settled)
 
@@ -558,7 +558,7 @@ class HostStage:
         for name in running:
             self.journal.end("pause", (name,))
             action(self._hosts[name])
-            self.journal.record(partial(Down, machine=name))
+            self.journal.record(partial(DaemonExited, machine=name))
         self.watcher.note_connectivity(self._connectivity())
 
     def _stop(self, host: Host) -> None:

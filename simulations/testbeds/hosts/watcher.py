@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from simulations.simulator.facts import Began, Observed, View
+from simulations.simulator.facts import Observed, RunStarted, View
 from simulations.simulator.outcome import Chart
 from simulations.simulator.pools import rings_of
 from simulations.simulator.samples import Samples
@@ -52,7 +52,7 @@ class Watcher:
         self._differ_since: float | None = None
         self._reach: Reach = {}
         """The connectivity that has held without interruption since the last recorded observation."""
-        journal.record(partial(Began, pools=tuple(pools)))
+        journal.record(partial(RunStarted, pools=tuple(pools)))
 
     @property
     def rings_differ(self) -> bool:
@@ -72,7 +72,7 @@ class Watcher:
         running = [host for host in self._hosts.values() if host.running]
         views, is_consistent = poll_views(running, rings_of(self._pools))
         for name, view in views.items():
-            self._hosts[name].life = view.life
+            self._hosts[name].identity = view.identity
         if is_consistent:
             connected = {name: others & views.keys() for name, others in self._reach.items()}
             self._journal.record(partial(Observed, views=views, settled=settled, reach=connected))

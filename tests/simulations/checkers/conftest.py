@@ -42,25 +42,25 @@ from ring.ring import Peer
 from simulations.checkers.base import Address, Checker
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
-    Began,
-    Changed,
-    Changing,
-    Connected,
+    DaemonExited,
     Departed,
-    Down,
-    Elected,
+    ElectorsReport,
     Fact,
     KeyAllocated,
     KeyReleased,
+    KeyRequested,
     Moved,
     Observed,
-    Owns,
+    OwnershipReport,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
     PowerLost,
-    Reachable,
+    QuorumConnected,
+    QuorumReachable,
     RecordsLost,
     Refused,
     RemovalRequested,
+    RunStarted,
     View,
 )
 from weaveipam.config.pools import parse_pool
@@ -75,7 +75,7 @@ def _life(machine: str) -> Peer:
 def _view(machine: str, *, free: int = 0, alive: str = "", keys: str = "") -> View:
     """The view of a serving daemon without a ring and without open grants. It sees itself and `alive`."""
     return View(
-        life=_life(machine),
+        identity=_life(machine),
         serving=True,
         rings={},
         free={"default": free},
@@ -134,21 +134,23 @@ def _end(when: float, verb: str, words: list[str]) -> Fact:
         case "forgot":
             return RecordsLost(when, words[0], isolated="apart" in words)
         case "elected":
-            return Elected(when, words[0], _life(words[0]), int(words[1]), tuple(map(_life, words[2:])))
+            return ElectorsReport(
+                when, words[0], _life(words[0]), int(words[1]), tuple(map(_life, words[2:]))
+            )
         case "down":
-            return Down(when, words[0])
+            return DaemonExited(when, words[0])
         case _:
             return Departed(when, words[0], _life(words[0]))
 
 
-def _owns(when: float, machine: str, words: list[str]) -> Owns:
+def _owns(when: float, machine: str, words: list[str]) -> OwnershipReport:
     options = dict(word.split("=") for word in words if "=" in word)
     addresses = [_address(word) for word in words if "=" not in word]
     ranges: dict[RingId, tuple[Range, ...]] = {}
     for ring, span in addresses:
         ranges[ring] = (*ranges.get(ring, ()), span)
     generations = dict.fromkeys(addresses, int(options.get("by", 0)))
-    return Owns(when, machine, _life(machine), ranges, int(options.get("knows", 0)), generations)
+    return OwnershipReport(when, machine, _life(machine), ranges, int(options.get("knows", 0)), generations)
 
 
 def _pool(name: str, texts: list[str]) -> Pool | None:
@@ -157,11 +159,11 @@ def _pool(name: str, texts: list[str]) -> Pool | None:
 
 def _change(when: float, verb: str, words: list[str]) -> Fact:
     if verb == "began":
-        return Began(when, (parse_pool({"name": words[0], "ranges": words[1:]}),))
+        return RunStarted(when, (parse_pool({"name": words[0], "ranges": words[1:]}),))
     number, name, *texts = words
     if verb in {"change", "add"}:
-        return Changing(when, int(number), name, _pool(name, texts), verb == "add")
-    return Changed(when, int(number), _pool(name, texts))
+        return PoolChangeRequested(when, int(number), name, _pool(name, texts), verb == "add")
+    return PoolChangeConfirmed(when, int(number), _pool(name, texts))
 
 
 def _fact(when: float, verb: str, words: list[str]) -> Fact:
@@ -174,13 +176,19 @@ def _fact(when: float, verb: str, words: list[str]) -> Fact:
             body = next((Allocate(key, name=name, sticky=True) for name in names), None)
             pools = tuple(option[5:] for option in options if option.startswith("pool="))
             body = Allocate(key, wants=(Want(pools=pools),)) if pools else body
-            return Asked(when, int(number), machine, _life(machine), key, verb == "ask", durable, size, body)
+            return KeyRequested(
+                when, int(number), machine, _life(machine), key, verb == "ask", durable, size, body
+            )
         case "given" | "taken" | "refused" | "vanished":
             return _answer(when, verb, int(words[0]), words[1:])
         case "began" | "change" | "add" | "changed":
             return _change(when, verb, words)
         case "connected" | "disconnected" | "reachable":
-            return Reachable(when, float(words[0])) if words else Connected(when, verb == "connected")
+            return (
+                QuorumReachable(when, float(words[0]))
+                if words
+                else QuorumConnected(when, verb == "connected")
+            )
         case "emptied" | "condemned" | "forgot" | "down" | "departed" | "elected":
             return _end(when, verb, words)
         case "moved":

@@ -9,10 +9,10 @@ from ring.ring import Peer
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
     Fact,
     KeyAllocated,
     KeyReleased,
+    KeyRequested,
     PowerLost,
     RecordsLost,
     Refused,
@@ -24,9 +24,9 @@ LIFE = Peer("n1", 1)
 GIVEN = ((RingId("default", Family.V4), Range(1, 2)),)
 
 
-def ask(request: int, *, is_allocation: bool = True, key: str = "a") -> Asked:
+def ask(request: int, *, is_allocation: bool = True, key: str = "a") -> KeyRequested:
     """A request of a key at n1."""
-    return Asked(float(request), request, "n1", LIFE, key, is_allocation)
+    return KeyRequested(float(request), request, "n1", LIFE, key, is_allocation)
 
 
 def told(*facts: Fact) -> Acknowledged:
@@ -87,13 +87,13 @@ def test_the_question_is_told_with_what_was_held() -> None:
     answered = known.on_fact(KeyReleased(5.0, 4, GIVEN))
 
     assert answered is not None
-    assert (answered.asked, answered.holder, answered.may_be_outdated) == (
+    assert (answered.request, answered.holder, answered.may_be_outdated) == (
         ask(4, is_allocation=False),
         HOLDER,
         False,
     )
-    assert answered.held is not None
-    assert (answered.held.addresses, answered.held.since) == (GIVEN, 2.0)
+    assert answered.guarantee is not None
+    assert (answered.guarantee.addresses, answered.guarantee.since) == (GIVEN, 2.0)
 
 
 def test_an_answer_counts_once() -> None:

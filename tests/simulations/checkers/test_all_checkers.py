@@ -7,7 +7,7 @@ from pathlib import Path
 
 from simulations import checkers
 from simulations.checkers.all_checkers import VIOLATIONS_MAX, AllCheckers, all_checkers
-from simulations.simulator.facts import Down, Fact
+from simulations.simulator.facts import DaemonExited, Fact
 from simulations.simulator.outcome import Violation
 
 
@@ -25,8 +25,8 @@ class Naysayer:
 def test_violations_are_written_down_once() -> None:
     """Each violation is recorded with its checker and time, and repeated messages are omitted."""
     checkers = AllCheckers([Naysayer()])
-    checkers.on_fact(Down(1.0, "n1"))
-    checkers.on_fact(Down(2.0, "n1"))
+    checkers.on_fact(DaemonExited(1.0, "n1"))
+    checkers.on_fact(DaemonExited(2.0, "n1"))
 
     assert checkers.violations == [
         Violation("naysayer", 1.0, "it is 1.0"),
@@ -48,8 +48,8 @@ def test_the_first_violation_is_announced() -> None:
     calls: list[int] = []
     checkers = AllCheckers([Naysayer()])
     checkers.on_first = lambda: calls.append(len(checkers.violations))
-    checkers.on_fact(Down(1.0, "n1"))
-    checkers.on_fact(Down(2.0, "n1"))
+    checkers.on_fact(DaemonExited(1.0, "n1"))
+    checkers.on_fact(DaemonExited(2.0, "n1"))
 
     assert calls == [0]
 
@@ -58,7 +58,7 @@ def test_only_the_first_many_are_kept() -> None:
     """The number of stored violations has a limit."""
     checkers = AllCheckers([Naysayer()])
     for when in range(10 * VIOLATIONS_MAX):
-        checkers.on_fact(Down(float(when), "n1"))
+        checkers.on_fact(DaemonExited(float(when), "n1"))
 
     assert len(checkers.violations) == VIOLATIONS_MAX
 

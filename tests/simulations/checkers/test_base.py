@@ -7,13 +7,21 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.base import PendingRequests, format_address
-from simulations.simulator.facts import Abandoned, Asked, Down, Fact, KeyAllocated, KeyReleased, Refused
+from simulations.simulator.facts import (
+    Abandoned,
+    DaemonExited,
+    Fact,
+    KeyAllocated,
+    KeyReleased,
+    KeyRequested,
+    Refused,
+)
 from weaveipam.core.protocol.values import RingId
 
 
-def ask(request: int) -> Asked:
+def ask(request: int) -> KeyRequested:
     """A request for an address."""
-    return Asked(float(request), request, "n1", Peer("n1", 1), "a", is_allocation=True)
+    return KeyRequested(float(request), request, "n1", Peer("n1", 1), "a", is_allocation=True)
 
 
 @pytest.mark.parametrize(
@@ -23,7 +31,7 @@ def ask(request: int) -> Asked:
 def test_a_question_is_open_until_it_ends(end: Fact) -> None:
     """Each final fact returns its request once. The other requests stay pending, in order."""
     questions = PendingRequests()
-    for fact in (ask(3), ask(1), ask(2), Down(4.0, "n1")):
+    for fact in (ask(3), ask(1), ask(2), DaemonExited(4.0, "n1")):
         assert questions.on_fact(fact) is None
 
     assert questions.on_fact(end) == ask(1)

@@ -10,7 +10,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.checkers.bounded import Bounded, quiet_s
-from simulations.simulator.facts import Began, Observed, View
+from simulations.simulator.facts import Observed, RunStarted, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.settings import AllocationSettings
@@ -38,7 +38,9 @@ def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
         }
         checker = Bounded()
         assert (
-            list(checker.on_fact(Began(0.0, (parse_pool({"name": "default", "ranges": texts, **keys}),))))
+            list(
+                checker.on_fact(RunStarted(0.0, (parse_pool({"name": "default", "ranges": texts, **keys}),)))
+            )
             == []
         )
         return list(checker.on_fact(Observed(1.0, held, settled)))

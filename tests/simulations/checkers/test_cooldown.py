@@ -9,7 +9,7 @@ import pytest
 
 from simulations.checkers.base import Checker
 from simulations.checkers.cooldown import FREE_THRESHOLD, Cooldown
-from simulations.simulator.facts import Began
+from simulations.simulator.facts import RunStarted
 from weaveipam.config.pools import parse_pool
 
 Tell = Callable[[Checker, str], list[str]]
@@ -98,7 +98,7 @@ def test_a_pools_own_cooldown_counts(tell: Tell, pool_s: int | None, *, early: b
     """
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"]})
     checker = Cooldown(5.0)
-    assert not list(checker.on_fact(Began(0.0, (replace(pool, cooldown_s=pool_s),))))
+    assert not list(checker.on_fact(RunStarted(0.0, (replace(pool, cooldown_s=pool_s),))))
 
     story = "at 9; back 1 n1 a; at 10; taken 1 10.0.0.1; " + SOON
     assert bool(tell(checker, story)) is early

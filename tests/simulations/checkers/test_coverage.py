@@ -10,7 +10,7 @@ import pytest
 from ring.address import Family, parse_cidr
 from ring.ring import Peer, Run, Token
 from simulations.checkers.coverage import Coverage
-from simulations.simulator.facts import Began, Departed, Observed, Removed, View
+from simulations.simulator.facts import Departed, Observed, Removed, RunStarted, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import RingId
 
@@ -41,10 +41,10 @@ def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
         views = {
             name: replace(view(name), rings={RING: runs}) for name, runs in zip("12", rings, strict=True)
         }
-        views = {f"n{name}": replace(view, life=Peer(f"n{name}", 1)) for name, view in views.items()}
+        views = {f"n{name}": replace(view, identity=Peer(f"n{name}", 1)) for name, view in views.items()}
         views["n2"] = replace(views["n2"], serving=serving)
         coverage = Coverage()
-        assert list(coverage.on_fact(Began(0.0, (POOL,)))) == []
+        assert list(coverage.on_fact(RunStarted(0.0, (POOL,)))) == []
         assert list(coverage.on_fact(Removed(0.5, tuple(removed)))) == []
         return list(coverage.on_fact(Observed(1.0, views, settled=settled)))
 
@@ -125,9 +125,9 @@ def test_the_pools_are_those_of_today(view: Callable[..., View]) -> None:
     All their addresses need owners, and no others have one.
     """
     coverage = Coverage()
-    assert list(coverage.on_fact(Began(0.0, (POOL,)))) == []
+    assert list(coverage.on_fact(RunStarted(0.0, (POOL,)))) == []
     smaller = parse_pool({"name": "default", "ranges": ["10.0.0.0/28"]})
-    shown = replace(view("n1"), life=ONE, rings={RING: runs((0, 16, ONE))}, pools=(smaller,))
+    shown = replace(view("n1"), identity=ONE, rings={RING: runs((0, 16, ONE))}, pools=(smaller,))
 
     assert list(coverage.on_fact(Observed(1.0, {"n1": shown}, settled=True))) == []
     for pools in ((), (POOL,)):
@@ -143,11 +143,11 @@ def test_only_what_is_settled_and_serves_is_judged(judged: Callable[..., list[st
 
 def test_who_has_left_owns_nothing(view: Callable[..., View]) -> None:
     """A departed identity that owns addresses is a violation, unless a daemon still has open grants."""
-    shown = replace(view("n1"), life=ONE, rings={RING: WHOLE})
+    shown = replace(view("n1"), identity=ONE, rings={RING: WHOLE})
     for outgoing, found in ((0, 1), (1, 0)):
         coverage = Coverage()
         story = (
-            Began(0.0, (POOL,)),
+            RunStarted(0.0, (POOL,)),
             Departed(1.0, "n2", TWO),
             Observed(2.0, {"n1": replace(shown, outgoing=outgoing)}, settled=True),
         )

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from simulations.checkers.fenced import Fenced
-from simulations.simulator.facts import Changing, Fact, Observed, RecordsLost, View
+from simulations.simulator.facts import Fact, Observed, PoolChangeRequested, RecordsLost, View
 
 Judged = Callable[..., list[str]]
 OLDER = RecordsLost(1.0, "n2", older=True)
@@ -71,7 +71,7 @@ def test_whoever_is_not_there_grants_nothing(judged: Judged) -> None:
 
 def test_a_change_of_pools_that_waits_for_nobody_keeps_nothing_back(judged: Judged) -> None:
     """An unfinished pool change may withhold addresses only while a daemon is gone."""
-    change = Changing(1.0, 3, "p", None)
+    change = PoolChangeRequested(1.0, 3, "p", None)
 
     assert judged({}, {"withheld": 1}, change, gone="n3") == []
     assert judged({}, {"withheld": 1}, change, RecordsLost(1.0, "n2")) == []

@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.idempotence import TRANSIENT_REFUSALS, Idempotence
-from simulations.simulator.facts import Asked
+from simulations.simulator.facts import KeyRequested
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 
 Tell = Callable[[Checker, str], list[str]]
@@ -104,9 +104,9 @@ def test_the_very_same_request_is_never_refused(
     tell: Tell, again: Allocate, change: str, *, found: bool
 ) -> None:
     """An exact repeat must succeed. A changed request, or one after a pool change, may be rejected."""
-    checker, life = Idempotence(), Peer("n1", 1)
-    first = Asked(0.0, 1, "n1", life, "a", is_allocation=True, body=Allocate("a", wants=(Want(),)))
-    second = Asked(2.0, 2, "n1", life, "a", is_allocation=True, body=again)
+    checker, identity = Idempotence(), Peer("n1", 1)
+    first = KeyRequested(0.0, 1, "n1", identity, "a", is_allocation=True, body=Allocate("a", wants=(Want(),)))
+    second = KeyRequested(2.0, 2, "n1", identity, "a", is_allocation=True, body=again)
 
     assert not list(checker.on_fact(first)) + tell(checker, "given 1 10.0.0.1; " + change)
     assert not list(checker.on_fact(second))
@@ -116,11 +116,11 @@ def test_the_very_same_request_is_never_refused(
 @pytest.mark.parametrize("durable", [True, False])
 def test_what_is_durable_may_have_been_handed_over(tell: Tell, *, durable: bool) -> None:
     """A leaving daemon may refer to another owner, but only for durable allocations."""
-    checker, life = Idempotence(), Peer("n1", 1)
+    checker, identity = Idempotence(), Peer("n1", 1)
     for request in (1, 2):
         body = Allocate("a", durable=durable)
-        asked = Asked(
-            float(request), request, "n1", life, "a", is_allocation=True, durable=durable, body=body
+        asked = KeyRequested(
+            float(request), request, "n1", identity, "a", is_allocation=True, durable=durable, body=body
         )
         assert not list(checker.on_fact(asked))
         found = tell(checker, "given 1 10.0.0.1" if request == 1 else "at 3; refused 2 not-owner")

@@ -11,10 +11,10 @@ from ring.ring import Peer
 from simulations.checkers.base import Address
 from simulations.checkers.keys import Keys
 from simulations.simulator.facts import (
-    Asked,
     Fact,
     KeyAllocated,
-    NameAsked,
+    KeyRequested,
+    NameRequested,
     NameResult,
     PowerLost,
     RecordsLost,
@@ -31,9 +31,9 @@ def only(address: int) -> tuple[Address, ...]:
     return ((RingId("default", Family.V4), Range(address, address + 1)),)
 
 
-def asked(number: int, key: str, *, durable: bool = False) -> NameAsked:
+def asked(number: int, key: str, *, durable: bool = False) -> NameRequested:
     """A request for a cluster-wide key. Its number is also its time."""
-    return NameAsked(number, number, "n1", key, key, Allocate(key, durable=durable, cluster_wide=True))
+    return NameRequested(number, number, "n1", key, key, Allocate(key, durable=durable, cluster_wide=True))
 
 
 def told(number: int, key: str, address: int) -> Iterator[Fact]:
@@ -44,13 +44,13 @@ def told(number: int, key: str, address: int) -> Iterator[Fact]:
 
 def released(number: int, key: str) -> Iterator[Fact]:
     """A release through another daemon, and its response."""
-    yield NameAsked(number, number, "n2", key, key, remote=True)
+    yield NameRequested(number, number, "n2", key, key, remote=True)
     yield NameResult(number, number)
 
 
 def ordinary(number: int, address: int) -> Iterator[Fact]:
     """An ordinary key gets an address."""
-    yield Asked(number, number, "n1", LIFE, "pod", True)
+    yield KeyRequested(number, number, "n1", LIFE, "pod", True)
     yield KeyAllocated(number, number, only(address))
 
 

@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.liveness import RESPONSE_S, VALID_REFUSALS, Liveness
-from simulations.simulator.facts import Asked, Fact, Observed, RecordsLost, Refused, View
+from simulations.simulator.facts import Fact, KeyRequested, Observed, RecordsLost, Refused, View
 from weaveipam.core.protocol.requests.allocation import Allocate
 
 Tell = Callable[[Checker, str], list[str]]
@@ -71,7 +71,7 @@ def test_every_late_request_is_found(tell: Tell) -> None:
 def test_another_life_owes_nothing(view: Callable[..., View]) -> None:
     """A daemon with a new identity need not respond to requests sent to its earlier identity."""
     liveness = Liveness()
-    list(liveness.on_fact(Asked(0.0, 1, "n1", Peer("n1", 7), "a", is_allocation=True)))
+    list(liveness.on_fact(KeyRequested(0.0, 1, "n1", Peer("n1", 7), "a", is_allocation=True)))
 
     assert list(liveness.on_fact(Observed(100.0, {"n1": view("n1")}))) == []
 
@@ -83,7 +83,7 @@ def test_a_name_can_stay_with_a_lost_identity(*, sticky: bool, forgot: bool) -> 
     facts: list[Fact] = [
         *([RecordsLost(0.0, "n1")] if forgot else []),
         Observed(1.0, {}, settled=True),
-        Asked(2.0, 1, "n1", Peer("n1", 7), "a", is_allocation=True, body=body),
+        KeyRequested(2.0, 1, "n1", Peer("n1", 7), "a", is_allocation=True, body=body),
         Refused(3.0, 1, "not-ready", "it is away"),
     ]
     liveness = Liveness()

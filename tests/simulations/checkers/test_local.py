@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import CLIENT_ERRORS, Checker
 from simulations.checkers.local import Local
-from simulations.simulator.facts import Asked, KeyAllocated, Owns
+from simulations.simulator.facts import KeyAllocated, KeyRequested, OwnershipReport
 
 Tell = Callable[[Checker, str], list[str]]
 
@@ -61,8 +61,8 @@ def test_only_a_durable_request_at_a_later_identity_may_wait(
     """A pod never waits for the electors, and neither does any request at a machine's first identity."""
     checker = Local()
     facts = (
-        Owns(0.0, "n1", Peer("n1", 1), {}),
-        Asked(1.0, 1, "n1", Peer("n1", incarnation), "a", is_allocation=True, durable=durable),
+        OwnershipReport(0.0, "n1", Peer("n1", 1), {}),
+        KeyRequested(1.0, 1, "n1", Peer("n1", incarnation), "a", is_allocation=True, durable=durable),
         KeyAllocated(2.0, 1, (), immediate=False, free_before=1),
     )
 

@@ -83,9 +83,9 @@ def test_observations_are_judged_too(
 ) -> None:
     """Only the daemons' claims about themselves count, not what they know about others."""
     one, two = view("n1"), view("n2")
-    others = run(one.life, 10, 15)  # as n1 sees it, which is out of date
-    ones = replace(one, rings={RING: (run(one.life, 0, 10), run(two.life, 10, 15))})
-    twos = replace(two, rings={RING: (run(two.life, what.start, what.stop), others)}, serving=serving)
+    others = run(one.identity, 10, 15)  # as n1 sees it, which is out of date
+    ones = replace(one, rings={RING: (run(one.identity, 0, 10), run(two.identity, 10, 15))})
+    twos = replace(two, rings={RING: (run(two.identity, what.start, what.stop), others)}, serving=serving)
 
     assert list(Ownership().on_fact(Observed(0.0, {"n1": ones, "n2": twos}))) == text
 
@@ -95,7 +95,7 @@ def test_three_owners_are_two_violations(view: Callable[..., View]) -> None:
     views = {name: view(name) for name in ("n1", "n2", "n3")}
     spans = {"n1": (0, 20), "n2": (5, 8), "n3": (12, 30)}
     shown = {
-        name: replace(view, rings={RING: (run(view.life, *spans[name]),)}) for name, view in views.items()
+        name: replace(view, rings={RING: (run(view.identity, *spans[name]),)}) for name, view in views.items()
     }
 
     found = list(Ownership().on_fact(Observed(0.0, shown)))

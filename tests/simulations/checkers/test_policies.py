@@ -12,14 +12,14 @@ from ring.address import Family, parse_cidr, parse_range
 from ring.ring import Peer
 from simulations.checkers.policies import Policies
 from simulations.simulator.facts import (
-    Asked,
-    Began,
-    Changing,
     Fact,
     KeyAllocated,
+    KeyRequested,
+    PoolChangeRequested,
     PowerLost,
     RecordsLost,
     Refused,
+    RunStarted,
 )
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
@@ -58,11 +58,19 @@ class Story:
         self.numbers[key] = len(self.facts)
         labels = (("zone", zone),) if zone else ()
         body = Allocate(key, wants=wants, **more)
-        number, life = self.numbers[key], Peer(at, 1)
+        number, identity = self.numbers[key], Peer(at, 1)
         durable = body.durable
         return self._add(
-            Asked(
-                0.0, number, at, life, key, is_allocation=True, durable=durable, body=body, node_labels=labels
+            KeyRequested(
+                0.0,
+                number,
+                at,
+                identity,
+                key,
+                is_allocation=True,
+                durable=durable,
+                body=body,
+                node_labels=labels,
             )
         )
 
@@ -78,7 +86,7 @@ class Story:
 
     def back(self, key: str, at: str = "n1") -> Story:
         """The key releases its addresses, and gets no response."""
-        return self._add(Asked(0.0, len(self.facts) + 1000, at, Peer(at, 1), key, is_allocation=False))
+        return self._add(KeyRequested(0.0, len(self.facts) + 1000, at, Peer(at, 1), key, is_allocation=False))
 
     def then(self, fact: Fact) -> Story:
         """Adds any other fact."""
@@ -91,7 +99,7 @@ class Story:
     def judged(self) -> list[str]:
         """All violations that the checker finds."""
         checker = Policies()
-        began = Began(0.0, tuple(map(parse_pool, POOLS)))
+        began = RunStarted(0.0, tuple(map(parse_pool, POOLS)))
         return [text for fact in (began, *self.facts) for text in checker.on_fact(fact)]
 
 
@@ -248,7 +256,7 @@ def test_only_selected_nodes_have_a_block(zone: str, *, found: bool) -> None:
 
 def changed(**more: Any) -> Iterator[Fact]:
     """An operator changes pool blue."""
-    yield Changing(0.0, 99, "blue", parse_pool({**POOLS[0], **more}))
+    yield PoolChangeRequested(0.0, 99, "blue", parse_pool({**POOLS[0], **more}))
 
 
 @pytest.mark.parametrize(

@@ -12,14 +12,14 @@ from simulations.checkers.base import Checker
 from simulations.checkers.pools import Pools
 from simulations.simulator.facts import (
     Abandoned,
-    Began,
-    Changed,
-    Changing,
-    Elected,
+    ElectorsReport,
     Fact,
     Observed,
+    PoolChangeConfirmed,
+    PoolChangeRequested,
     RecordsLost,
     Refused,
+    RunStarted,
     View,
 )
 from weaveipam.config.pools import parse_pool
@@ -76,11 +76,15 @@ def test_in_the_end_pools_are_what_was_said(view: Callable[..., View], answer: s
     before, after = (parse_pool({"name": "p", "ranges": [text]}) for text in ("10.0.0.0/24", "10.0.0.0/25"))
     checker = Pools()
     told: dict[str, Fact] = {
-        "changed": Changed(2.0, 3, after),
+        "changed": PoolChangeConfirmed(2.0, 3, after),
         "refused": Refused(2.0, 3, "not-ready", ""),
         "vanished": Abandoned(2.0, 3),
     }
-    facts: tuple[Fact, ...] = (Began(0.0, (before,)), Changing(1.0, 3, "p", after), told[answer])
+    facts: tuple[Fact, ...] = (
+        RunStarted(0.0, (before,)),
+        PoolChangeRequested(1.0, 3, "p", after),
+        told[answer],
+    )
     for fact in facts:
         assert list(checker.on_fact(fact)) == []
     accused = [
@@ -97,9 +101,13 @@ def test_a_change_may_be_lost_with_several_disks(
     """The loss of one disk must not lose a change, because several daemons have stored it."""
     before, after = (parse_pool({"name": "p", "ranges": [text]}) for text in ("10.0.0.0/24", "10.0.0.0/25"))
     checker = Pools()
-    changed: tuple[Fact, ...] = (Began(0.0, (before,)), Changing(1.0, 3, "p", after), Changed(2.0, 3, after))
+    changed: tuple[Fact, ...] = (
+        RunStarted(0.0, (before,)),
+        PoolChangeRequested(1.0, 3, "p", after),
+        PoolChangeConfirmed(2.0, 3, after),
+    )
     electors = tuple(Peer(name, 1) for name in ("n1", "n2", "n3"))
-    elected = (Elected(2.0, peer.name, peer, 1, electors) for peer in electors)
+    elected = (ElectorsReport(2.0, peer.name, peer, 1, electors) for peer in electors)
     for fact in (*changed, *elected, *(RecordsLost(3.0, name) for name in lost)):
         assert list(checker.on_fact(fact)) == []
 

@@ -9,13 +9,13 @@ from ring.ring import Peer
 from simulations.checkers.base import Address
 from simulations.checkers.records import Records
 from simulations.simulator.facts import (
-    Asked,
-    Elected,
+    ElectorsReport,
     Fact,
     Holding,
     KeyReleased,
-    RecordAsked,
+    KeyRequested,
     RecordKind,
+    RecordRequested,
     RecordResult,
     RecordsLost,
     Refused,
@@ -32,7 +32,7 @@ def told(
     when: float, addresses: tuple[Address, ...], key: str = "vm", kind: RecordKind = "ordinary"
 ) -> list[Fact]:
     """A successful request at n1. Without addresses, it is a release."""
-    return [RecordAsked(when, key, kind, "n1", bool(addresses)), RecordResult(when, key, addresses)]
+    return [RecordRequested(when, key, kind, "n1", bool(addresses)), RecordResult(when, key, addresses)]
 
 
 def healthy(when: float, *held: tuple[Address, ...]) -> Replicated:
@@ -70,7 +70,7 @@ def test_a_replicated_statement_survives_one_loss(facts: list[Fact], expected: l
 def test_only_a_healthy_cluster_must_respond(is_healthy: bool) -> None:
     """A daemon may reject a repeated request while the cluster recovers."""
     rejected = (
-        RecordAsked(12, "vm", "ordinary", "n1", True),
+        RecordRequested(12, "vm", "ordinary", "n1", True),
         RecordResult(12, "vm", None, is_healthy=is_healthy),
     )
 
@@ -93,16 +93,16 @@ def test_a_loss_without_redundancy_excuses_everything() -> None:
 @pytest.mark.parametrize("electors", [1, 3])
 def test_a_quorum_of_two_disks_replicates_immediately(electors: int) -> None:
     """A cluster-wide key survives from its response onwards, unless one elector is a quorum."""
-    elected = Elected(0, "n1", PEERS[0], 1, PEERS[:electors])
+    elected = ElectorsReport(0, "n1", PEERS[0], 1, PEERS[:electors])
 
     assert bool(tags(elected, *told(1, ONE, kind="cluster"), LOSS, healthy(20))) == (electors == 3)
 
 
 def test_an_operator_cannot_hide_a_revived_key() -> None:
     """A second release that finds a key whose first release was replicated is a violation."""
-    allocated = Asked(1, 1, "n1", PEERS[0], "k1", True, True, body=Allocate("k1", durable=True))
-    first = Asked(2, 2, "n1", PEERS[0], "k1", False), KeyReleased(2, 2, ONE)
-    second = Asked(12, 3, "n2", PEERS[1], "k1", False), KeyReleased(12, 3, ONE)
+    allocated = KeyRequested(1, 1, "n1", PEERS[0], "k1", True, True, body=Allocate("k1", durable=True))
+    first = KeyRequested(2, 2, "n1", PEERS[0], "k1", False), KeyReleased(2, 2, ONE)
+    second = KeyRequested(12, 3, "n2", PEERS[1], "k1", False), KeyReleased(12, 3, ONE)
 
     facts = allocated, Refused(1, 1, "not-ready", ""), *first, healthy(10), LOSS, *second
 

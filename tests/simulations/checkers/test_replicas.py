@@ -7,7 +7,15 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.replicas import Replicas
-from simulations.simulator.facts import Asked, Fact, NameAsked, NameResult, Observed, RemovalRequested, View
+from simulations.simulator.facts import (
+    Fact,
+    KeyRequested,
+    NameRequested,
+    NameResult,
+    Observed,
+    RemovalRequested,
+    View,
+)
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
 
@@ -22,7 +30,7 @@ def seen(*, has: bool) -> Observed:
     return Observed(0.0, {"n1": view}, replicated=True)
 
 
-ANSWERED = [NameAsked(0.0, 1, "n1", "vm", "vm", Allocate("vm")), NameResult(0.0, 1, HELD, durable=True)]
+ANSWERED = [NameRequested(0.0, 1, "n1", "vm", "vm", Allocate("vm")), NameResult(0.0, 1, HELD, durable=True)]
 STORIES = {
     "lost with one daemon": ([seen(has=True), RemovalRequested(0.0, (ONE,)), seen(has=False)], 1),
     "lost after its response": (
@@ -31,7 +39,10 @@ STORIES = {
     ),
     "kept": ([seen(has=True), RemovalRequested(0.0, (ONE,)), seen(has=True)], 0),
     "lost with two daemons": ([seen(has=True), RemovalRequested(0.0, (ONE, TWO)), seen(has=False)], 0),
-    "released": ([seen(has=True), Asked(0.0, 2, "n1", ONE, "vm", is_allocation=False), seen(has=False)], 0),
+    "released": (
+        [seen(has=True), KeyRequested(0.0, 2, "n1", ONE, "vm", is_allocation=False), seen(has=False)],
+        0,
+    ),
 }
 
 

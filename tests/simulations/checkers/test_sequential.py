@@ -10,7 +10,7 @@ import pytest
 from ring.address import parse_range
 from ring.ring import Peer
 from simulations.checkers.sequential import Sequential
-from simulations.simulator.facts import Asked, Fact, KeyAllocated, KeyReleased, Observed, View
+from simulations.simulator.facts import Fact, KeyAllocated, KeyReleased, KeyRequested, Observed, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import RingId
@@ -28,10 +28,12 @@ def settled(view: Callable[..., View]) -> Observed:
     return Observed(0.0, {"n1": replace(view("n1"), pools=POOLS)}, settled=True)
 
 
-def asked(number: int, want: Want = ANY) -> Asked:
+def asked(number: int, want: Want = ANY) -> KeyRequested:
     """A client requests an address."""
     key = f"k{number}"
-    return Asked(0.0, number, "n1", Peer("n1", 1), key, is_allocation=True, body=Allocate(key, wants=(want,)))
+    return KeyRequested(
+        0.0, number, "n1", Peer("n1", 1), key, is_allocation=True, body=Allocate(key, wants=(want,))
+    )
 
 
 def given(number: int, address: str) -> KeyAllocated:
@@ -71,7 +73,7 @@ FINE: dict[str, list[Fact]] = {
     "two at once": [asked(1), asked(2), given(1, "10.0.0.7"), given(2, "10.0.0.3"), *alone(3, "10.0.0.5")],
     "given back in between": [
         *alone(1, "10.0.0.7"),
-        Asked(0.0, 2, "n1", Peer("n1", 1), "k0", is_allocation=False),
+        KeyRequested(0.0, 2, "n1", Peer("n1", 1), "k0", is_allocation=False),
         KeyReleased(0.0, 2, given(0, "10.0.0.3").addresses),
         *alone(3, "10.0.0.8"),
         *alone(4, "10.0.0.3"),
@@ -79,7 +81,7 @@ FINE: dict[str, list[Fact]] = {
     "asked again": [
         *alone(1, "10.0.0.3"),
         *alone(2, "10.0.0.7"),
-        replace(asked(1), request=3),
+        replace(asked(1), request_id=3),
         given(3, "10.0.0.3"),
     ],
     "just that one": [

@@ -11,7 +11,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.work import Work
-from simulations.simulator.facts import Asked, Began, Observed, Refused, View
+from simulations.simulator.facts import KeyRequested, Observed, Refused, RunStarted, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Pool
@@ -86,7 +86,7 @@ def test_who_shows_nothing_cannot_help(view: Callable[..., View], *, shown: bool
     """A daemon that does not serve, or has no view, may have no free addresses."""
     views = {"n1": view("n1", alive="n2"), "n2": replace(view("n2", free=9), serving=False)}
     look = Observed(0.0, views if shown else {"n1": views["n1"]}, reach={"n1": frozenset({"n2"})})
-    asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", is_allocation=True)
+    asked = KeyRequested(1.0, 1, "n1", Peer("n1", 1), "a", is_allocation=True)
     work = Work()
 
     assert [
@@ -122,8 +122,8 @@ def test_only_who_wants_any_address_could_be_helped(
     """Requests for specific addresses, and requests above a limit, may fail although addresses are free."""
     views = {"n1": view("n1", alive="n2"), "n2": view("n2", free=9, alive="n1")}
     look = Observed(0.0, views, reach={"n1": frozenset({"n2"})})
-    asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", is_allocation=True, body=body)
-    facts = (Began(0.0, (pool,)), look, asked, Refused(2.0, 1, "exhausted", ""), look)
+    asked = KeyRequested(1.0, 1, "n1", Peer("n1", 1), "a", is_allocation=True, body=body)
+    facts = (RunStarted(0.0, (pool,)), look, asked, Refused(2.0, 1, "exhausted", ""), look)
     work = Work()
 
     assert bool([text for fact in facts for text in work.on_fact(fact)]) is found

@@ -23,9 +23,9 @@ def test_without_a_rule_a_counterexample_is_found(name: str) -> None:
     graph = Graph(case.world, case.rules)
     searched = breadth_first(graph, Checker(graph, case.invariants), 30, STATES_MAX)
 
-    assert searched.found is not None
+    assert searched.counterexample is not None
     assert any(
-        violation in searched.found.violation
+        violation in searched.counterexample.violation
         for violation in ("two owners", "lost", "in use", "disagree", "admitted")
     )
 
@@ -37,4 +37,4 @@ def test_with_all_rules_the_same_world_shows_none(name: str) -> None:
     case = CASES[name]
     graph = Graph(case.world, RULES)
 
-    assert breadth_first(graph, Checker(graph), 30, 3_000).found is None
+    assert breadth_first(graph, Checker(graph), 30, 3_000).counterexample is None

@@ -19,4 +19,4 @@ def test_nothing_goes_wrong_with_all_rules(name: str) -> None:
     """The first states of each world keep all invariants."""
     graph = Graph(WORLDS[name], RULES)
 
-    assert breadth_first(graph, Checker(graph), 30, 5_000).found is None
+    assert breadth_first(graph, Checker(graph), 30, 5_000).counterexample is None

@@ -31,7 +31,7 @@ BROKEN = (
         "is lost: its owner a was removed",
     ),
     (
-        Invariant.INSIDE,
+        Invariant.INSIDE_POOL,
         CASES["uses"].world,
         weakened_rules.VacatesUsedAddresses(),
         "0 is in use at b, and in no pool",
@@ -49,7 +49,7 @@ BROKEN = (
         "disagree about what was decided",
     ),
     (
-        Invariant.CALLED_GONE,
+        Invariant.STOPS_ONLY_IF_REMOVED,
         WORLDS["four"],
         weakened_rules.RemovesOnOneResponse(),
         "has stopped, and no member removes it",
@@ -63,7 +63,7 @@ BROKEN = (
 def test_it_can_be_broken(invariant: Invariant, world: World, rules: Rules, message: str) -> None:
     """If a rule is left out, the report names the member and the violation."""
     graph = Graph(world, rules)
-    found = breadth_first(graph, Checker(graph, [invariant]), 30, 50_000).found
+    found = breadth_first(graph, Checker(graph, [invariant]), 30, 50_000).counterexample
 
     assert found is not None
     assert message in found.violation
@@ -76,7 +76,7 @@ def test_who_is_removed_though_it_lives_owns_until_it_hears_of_that() -> None:
         weakened_rules.IgnoresOwnRemoval(),
     )
     checker = Checker(graph)
-    state = graph.after_step(graph.first, "a proposes the removal of x")
+    state = graph.after_step(graph.initial, "a proposes the removal of x")
     a, x = graph.members_in(state)
 
     assert [0, 1] == [*a.owned()]
@@ -95,7 +95,7 @@ def test_what_is_asserted_in_vain_is_wrong() -> None:
     def breaks() -> None:
         assert Peer("a", 1) == Peer("b", 1), "they differ"
 
-    turn = graph._turn(graph.first[0][0], "a breaks", breaks)
+    turn = graph._run_step(graph.initial[0][0], "a breaks", breaks)
     assert "a fails an assertion: they differ" in Checker(graph, []).violation(((turn.after,), 0))
 
 
@@ -103,15 +103,15 @@ def test_what_is_asserted_in_vain_is_wrong() -> None:
     ("extent", "invariant", "violation"),
     [
         (Range(0, 2), Invariant.NOTHING_LOST, "1 is lost: it has no owner"),
-        (Range(1, 2), Invariant.INSIDE, "a knows an owner of 0, which is in no pool"),
+        (Range(1, 2), Invariant.INSIDE_POOL, "a knows an owner of 0, which is in no pool"),
     ],
 )
 def test_rings_are_of_the_pool_and_of_all_of_it(extent: Range, invariant: Invariant, violation: str) -> None:
     """Each address of the pool has an owner, and no other address has one."""
     graph = Graph(World(seeds="a", owners="a"), RULES)
-    (one,) = graph.members_in(graph.first)
+    (one,) = graph.members_in(graph.initial)
     config = replace(one.acceptor.config, pools=(pool(extent),))
     number = graph._member_number(replace(one, acceptor=replace(one.acceptor, config=config)))
 
     assert violation == Checker(graph, [invariant]).violation(((number,), 0))
-    assert "" == Checker(graph, [invariant]).violation(graph.first)
+    assert "" == Checker(graph, [invariant]).violation(graph.initial)

@@ -30,7 +30,7 @@ def test_a_small_world_is_seen_whole() -> None:
     searched = breadth_first(graph, Checker(graph), 100, 100_000)
 
     assert searched.is_exhaustive
-    assert searched.found is None
+    assert searched.counterexample is None
     again = Graph(SMALL, RULES)
     assert searched == breadth_first(again, Checker(again), 100, 100_000)
 
@@ -48,10 +48,10 @@ def test_the_depth_that_is_told_was_seen_whole() -> None:
 def test_the_way_that_is_told_leads_there() -> None:
     """The steps of a counterexample can be repeated, and only the last state is a violation."""
     graph, checker = made("R4")
-    found = breadth_first(graph, checker, 30, 100_000).found
+    found = breadth_first(graph, checker, 30, 100_000).counterexample
     assert found is not None
 
-    state = graph.first
+    state = graph.initial
     for words in found.steps:
         assert not checker.violation(state)
         state = graph.after_step(state, words)
@@ -62,13 +62,15 @@ def test_the_way_that_is_told_leads_there() -> None:
 def test_walks_find_it_too_and_tell_only_what_is_needed() -> None:
     """A walk's counterexample has no unnecessary steps."""
     searched = walk(lambda: made("R3"), Random(2), 2000, 100)
-    assert searched.found is not None
+    assert searched.counterexample is not None
 
     graph, checker = made("R3")
-    assert searched.found == shorten(graph, checker, searched.found.steps), "nothing more can be left out"
-    best = breadth_first(graph, checker, 30, 100_000).found
+    assert searched.counterexample == shorten(graph, checker, searched.counterexample.steps), (
+        "nothing more can be left out"
+    )
+    best = breadth_first(graph, checker, 30, 100_000).counterexample
     assert best is not None
-    assert len(best.steps) <= len(searched.found.steps)
+    assert len(best.steps) <= len(searched.counterexample.steps)
 
 
 def test_walks_are_those_of_their_seed() -> None:

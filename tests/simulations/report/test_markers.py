@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from simulations.report.markers import KINDS, LISTED_MAX, draw_icons, icon_definitions, icon_legend, table
+from simulations.report.markers import (
+    KINDS,
+    LISTED_MAX,
+    draw_icons,
+    icon_definitions,
+    icon_legend,
+    render_event_table,
+)
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import Mark, Outcome
 
@@ -46,10 +53,10 @@ def test_the_table_says_what_it_leaves_out() -> None:
         Mark("crash", float(LISTED_MAX + 5 - number), None, ("a",), "x") for number in range(LISTED_MAX + 5)
     ]
     marks.append(Mark("cut", 0.0, 2.0, tuple(f"n{number}" for number in range(20)), "many"))
-    shown = table(marks)
+    shown = render_event_table(marks)
     assert shown is not None
     assert shown.count("<tr>") == LISTED_MAX + 1
     assert "Later events omitted: 6" in shown
     assert "n7 and 12 more" in shown
     assert shown.index("many") < shown.index("1.00 s")
-    assert table([]) is None
+    assert render_event_table([]) is None

@@ -40,7 +40,7 @@ def test_a_look_up_takes_few_round_trips(nodes: int) -> None:
     for number, query in enumerate(queries, 2):
         found, seconds = ask(fleet, last, number, AskMembers(query))
         holders = [answer.peer for answer in found.responses if answer.response.allocations]
-        assert (holders, found.silent) == ([first.life], ())
+        assert (holders, found.silent) == ([first.identity], ())
         assert seconds < 2 * 2 * DELAY_S, "one round trip"
     reports, _ = ask(fleet, last, 9, AskMembers(GetReport()))
 

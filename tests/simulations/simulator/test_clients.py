@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from simulations.simulator.clients import RETRY_S, ClientBehaviour
-from simulations.simulator.facts import Abandoned, Asked, Fact
+from simulations.simulator.facts import Abandoned, Fact, KeyRequested
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import view_of
 
@@ -91,7 +91,7 @@ def test_clients_come_at_a_rate_and_stay_for_a_while(stage_of: StageOf) -> None:
     stage.clients.load(ClientBehaviour(adds_per_s=10.0, hold_s=2.0))
     stage.run(20.0)
 
-    asked = [fact for fact in facts if isinstance(fact, Asked) and fact.is_allocation]
+    asked = [fact for fact in facts if isinstance(fact, KeyRequested) and fact.is_allocation]
     assert 150 < len(asked) < 250
     assert {request.machine for request in asked} == {"n1", "n2", "n3"}
     assert 8 < len(stage.clients.active) < 35
@@ -105,7 +105,7 @@ def test_clients_come_only_where_they_are_sent(stage_of: StageOf) -> None:
     stage.clients.load(BUSY, ["n1", "n2"])
     stage.run(3.0)
 
-    assert {fact.machine for fact in facts if isinstance(fact, Asked)} == {"n1"}
+    assert {fact.machine for fact in facts if isinstance(fact, KeyRequested)} == {"n1"}
 
 
 @pytest.mark.parametrize("habit", ["repeat", "vanish", "cross"])
@@ -121,7 +121,7 @@ def test_each_habit_shows(stage_of: StageOf, habit: str) -> None:
     assert {
         counter for counter in ("repeated", "vanished", "crossed") if stage.clients.counters[counter]
     } == {name}
-    gives = [fact.key for fact in facts if isinstance(fact, Asked) and fact.is_allocation]
+    gives = [fact.key for fact in facts if isinstance(fact, KeyRequested) and fact.is_allocation]
     assert (len(set(gives)) < len(gives)) == (habit == "repeat")
     assert any(isinstance(fact, Abandoned) for fact in facts) == (habit == "vanish")
 
@@ -218,7 +218,7 @@ def test_who_renews_no_more_has_nothing_in_the_end(stage_of: StageOf) -> None:
     assert stage.clients.counters["lapsed"] == sum(
         machine.reports["lease-expired"] for machine in stage.world.machines.values()
     )
-    assert not any(isinstance(fact, Asked) and not fact.is_allocation for fact in facts)
+    assert not any(isinstance(fact, KeyRequested) and not fact.is_allocation for fact in facts)
     assert stage.checkers.violations == []
 
 

@@ -50,8 +50,8 @@ def said(text: str, channel: Channel = Channel.DATAGRAM) -> Send:
 class Toy:
     """A node whose effects are set by the test. It records its inputs."""
 
-    def __init__(self, life: Peer, records: Sequence[Record]) -> None:
-        self.life = life
+    def __init__(self, identity: Peer, records: Sequence[Record]) -> None:
+        self.identity = identity
         self.names = [record.peer.name for record in records if isinstance(record, KnownPeer)]
         """The names that were on the disk."""
         self.heard: list[str] = []
@@ -112,12 +112,12 @@ class Lab:
         self.responses: list[RequestResult | None] = []
 
     def restore(
-        self, life: Peer, settings: NodeSettings, rng: Random, records: Iterable[Record], now: float
+        self, identity: Peer, settings: NodeSettings, rng: Random, records: Iterable[Record], now: float
     ) -> Toy:
         """Replaces `Node.restore`."""
         del rng, now
         self.sessions.append(settings.session)
-        self.toys.append(Toy(life, tuple(records)))
+        self.toys.append(Toy(identity, tuple(records)))
         return self.toys[-1]
 
     @property
@@ -156,11 +156,11 @@ def lab() -> Lab:
 
 def test_a_life_is_on_disk_before_it_begins(lab: Lab) -> None:
     """The first start stores an identity, and a restart keeps it."""
-    first = lab.start().life
+    first = lab.start().identity
     assert first.name == "me"
     lab.machine.kill()
 
-    assert lab.start().life == first
+    assert lab.start().identity == first
     assert lab.machine.identity_count == 1
 
 
@@ -177,17 +177,17 @@ def test_what_was_synced_outlives_every_end(lab: Lab, how: str) -> None:
     assert not lab.machine.running
     assert len(lab.ends) == 1
     assert lab.start().names == ["a"]
-    assert lab.toy.life == toy.life
+    assert lab.toy.identity == toy.identity
 
 
 def test_another_disk_is_another_life(lab: Lab) -> None:
     """With an empty disk, a daemon takes a new identity with a higher incarnation."""
-    first = lab.start().life
+    first = lab.start().identity
     lab.machine.kill()
     lab.machine.disk.wipe()
     lab.run(1.0)
 
-    second = lab.start().life
+    second = lab.start().identity
 
     assert second.name == first.name
     assert second.incarnation > first.incarnation
@@ -202,7 +202,7 @@ def test_without_room_for_a_life_nothing_begins(lab: Lab) -> None:
 
     lab.machine.disk.free()
 
-    assert lab.start().life.name == "me"
+    assert lab.start().identity.name == "me"
 
 
 def test_the_node_is_told_what_the_disk_holds() -> None:
@@ -219,7 +219,7 @@ def test_the_node_is_told_what_the_disk_holds() -> None:
         status = machine.show(GetStatus())
         assert isinstance(status, Status)
         assert status.ready
-        assert status.peer == machine.life
+        assert status.peer == machine.identity
         machine.stop()
 
 
@@ -596,10 +596,10 @@ def test_a_client_is_heard_before_it_hears(lab: Lab) -> None:
 
 def test_the_identity_is_synced(lab: Lab) -> None:
     """The identity survives a power failure right after the first start."""
-    first = lab.start().life
+    first = lab.start().identity
     lab.machine.lose_power()
 
-    assert lab.start().life == first
+    assert lab.start().identity == first
 
 
 def test_a_look_at_a_node_lets_no_time_pass(lab: Lab) -> None:

@@ -48,7 +48,7 @@ def test_a_view_is_what_a_daemon_shows(stage_of: StageOf) -> None:
 
     first = views[0]
     assert first.serving
-    assert first.life == machine.life
+    assert first.identity == machine.identity
     assert first.keys == {client.key}
     assert first.used == {"default": 1}
     assert first.alive == {"n1", "n2", "n3"}

@@ -41,10 +41,10 @@ def test_what_is_lost_is_removed(stage_of: StageOf) -> None:
     stage = stage_of(4)
     facts = listen(stage)
     stage.lose("n3")
-    life = stage.world.machines["n3"].life
+    identity = stage.world.machines["n3"].identity
     assert stage.remove(["n3"], "n1", 20.0)
 
-    assert [(life,)] == [fact.identities for fact in facts if isinstance(fact, Removed)]
+    assert [(identity,)] == [fact.identities for fact in facts if isinstance(fact, Removed)]
     assert "n3" not in owners(stage, "n1")
     assert {"n3"} == stage.fault_state.removed
     stage.judge()
@@ -75,7 +75,7 @@ def test_survivors_are_named_when_that_is_asked_for(stage_of: StageOf) -> None:
 def begin_anew(stage: SimulatedStage, name: str) -> Peer:
     """Start a machine with an empty disk. Returns its earlier identity."""
     machine = stage.world.machines[name]
-    first = machine.life
+    first = machine.identity
     stage.kill(name)
     machine.disk.wipe()
     stage.world.report_lost_records(machine)
@@ -93,7 +93,7 @@ def test_an_earlier_life_is_removed_when_nobody_needs_what_it_gave(stage_of: Sta
     assert stage.remove(["n3"], "n1", 20.0)
     stage.run(5.0)
 
-    assert machine.life != first
+    assert machine.identity != first
     assert first not in {run.owner for run in runs_of(machine, stage.world.rings[0])}
     assert stage.fault_state.counts["removed-earlier"] == 1
     assert not any(client.machine is machine for client in stage.clients.active.values())

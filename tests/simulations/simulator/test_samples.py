@@ -26,7 +26,7 @@ UPPER = Run(FIRST + 32, LAST + 1, Token(0, 1), TWO, ONE)
 def view(*runs: Run) -> View:
     """The view of a serving daemon with this ring."""
     return View(
-        life=ONE,
+        identity=ONE,
         serving=True,
         rings={RING: runs},
         free={"default": 40, "other": 2},

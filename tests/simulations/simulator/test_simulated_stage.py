@@ -233,7 +233,7 @@ def test_a_clone_runs_beside_the_original(stage: SimulatedStage) -> None:
     """The clone is another machine, whose daemon has the same identity."""
     assert stage.clone("n1") == "n4"
 
-    assert stage.world.machines["n4"].life == stage.world.machines["n1"].life
+    assert stage.world.machines["n4"].identity == stage.world.machines["n1"].identity
     assert running(stage) == ["n1", "n2", "n3", "n4"]
 
 

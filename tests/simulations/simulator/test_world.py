@@ -10,15 +10,15 @@ import pytest
 from simulations.simulator.clock import WALL_EPOCH_S
 from simulations.simulator.facts import (
     Abandoned,
-    Asked,
-    Began,
-    Down,
+    DaemonExited,
     Fact,
     KeyAllocated,
     KeyReleased,
-    Owns,
+    KeyRequested,
+    OwnershipReport,
     RecordsLost,
     Refused,
+    RunStarted,
 )
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
@@ -74,13 +74,13 @@ def test_requests_are_facts(heard: Heard) -> None:
     heard.ask("n1", Release(key="a"))
     heard.run()
 
-    asked, given, back, taken = heard.of(Asked, KeyAllocated, KeyReleased, Refused, Abandoned)
-    assert isinstance(asked, Asked)
+    asked, given, back, taken = heard.of(KeyRequested, KeyAllocated, KeyReleased, Refused, Abandoned)
+    assert isinstance(asked, KeyRequested)
     assert isinstance(given, KeyAllocated)
-    assert isinstance(back, Asked)
+    assert isinstance(back, KeyRequested)
     assert isinstance(taken, KeyReleased)
-    assert (asked.request, asked.machine, asked.key, asked.is_allocation) == (number, "n1", "a", True)
-    assert (asked.durable, asked.size, asked.life) == (True, 1, heard.world.machines["n1"].life)
+    assert (asked.request_id, asked.machine, asked.key, asked.is_allocation) == (number, "n1", "a", True)
+    assert (asked.durable, asked.size, asked.identity) == (True, 1, heard.world.machines["n1"].identity)
     assert (back.is_allocation, back.key) == (False, "a")
     assert given.addresses == taken.addresses
     assert given.immediate
@@ -104,7 +104,7 @@ def test_blocks_are_told_by_their_size(heard: Heard) -> None:
     family = heard.world.layout.pools[0].ranges[0].family
     heard.ask("n1", Allocate("a", wants=(Want(family=family, pools=("default",), prefix_length=30),)))
 
-    assert [fact.size for fact in heard.facts if isinstance(fact, Asked)] == [4]
+    assert [fact.size for fact in heard.facts if isinstance(fact, KeyRequested)] == [4]
 
 
 def test_refusals_are_facts_and_counted(heard: Heard) -> None:
@@ -127,8 +127,8 @@ def test_who_dies_answers_nobody(heard: Heard) -> None:
     machine.kill()
     heard.run()
 
-    assert [fact.machine for fact in heard.facts if isinstance(fact, Down)] == ["n2"]
-    assert [fact.request for fact in heard.facts if isinstance(fact, Abandoned)] == [number]
+    assert [fact.machine for fact in heard.facts if isinstance(fact, DaemonExited)] == ["n2"]
+    assert [fact.request_id for fact in heard.facts if isinstance(fact, Abandoned)] == [number]
     assert heard.responses == [None]
     assert heard.world.failures == {"no-answer": 1}
 
@@ -174,10 +174,10 @@ def test_what_a_daemon_owns_is_stated_when_it_changes(stage_of: StageOf) -> None
     heard = Heard(stage.world)
     stage.form(3)
 
-    last = {fact.machine: fact for fact in heard.facts if isinstance(fact, Owns)}
+    last = {fact.machine: fact for fact in heard.facts if isinstance(fact, OwnershipReport)}
     assert set(last) == {"n1", "n2", "n3"}
     assert sum(span.size for owns in last.values() for spans in owns.ranges.values() for span in spans) == 32
-    stated = [(fact.machine, fact.ranges) for fact in heard.facts if isinstance(fact, Owns)]
+    stated = [(fact.machine, fact.ranges) for fact in heard.facts if isinstance(fact, OwnershipReport)]
     assert all(statement != other for statement, other in pairwise(stated) if statement[0] == other[0])
 
 
@@ -190,7 +190,7 @@ def test_a_large_world_is_not_watched_closely(stage_of: StageOf) -> None:
     heard.ask("n1", Allocate("a", wants=WANT))
     heard.run()
 
-    assert heard.of(Owns) == []
+    assert heard.of(OwnershipReport) == []
     assert [fact.free_before for fact in heard.facts if isinstance(fact, KeyAllocated)] == [None]
 
 
@@ -215,7 +215,7 @@ def test_a_clone_has_the_same_disk_elsewhere(heard: Heard) -> None:
     copy.start()
 
     assert copy.settings.endpoint != original.settings.endpoint
-    assert copy.life == original.life
+    assert copy.identity == original.identity
 
 
 def test_the_beginning_and_losses_are_facts() -> None:
@@ -229,7 +229,7 @@ def test_the_beginning_and_losses_are_facts() -> None:
     world.report_lost_records(machine, older=True)
 
     assert world.has_lost_records
-    assert facts == [Began(0.0, layout.pools), RecordsLost(0.0, "n1", older=True)]
+    assert facts == [RunStarted(0.0, layout.pools), RecordsLost(0.0, "n1", older=True)]
 
 
 def test_who_cannot_be_asked_does_not_serve(heard: Heard) -> None:

@@ -7,7 +7,7 @@ from functools import partial
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from simulations.simulator.facts import Asked, KeyAllocated, Refused
+from simulations.simulator.facts import KeyAllocated, KeyRequested, Refused
 from simulations.testbeds.hosts.journal import TAIL_MAX, Journal
 from weaveipam.core.protocol.values import RingId
 
@@ -18,8 +18,12 @@ RING = RingId("default", Family.V4)
 def give(journal: Journal, key: str, address: int) -> None:
     """A key requests and gets an address."""
     request = journal.next_request()
-    journal.record(partial(Asked, request=request, machine="n1", life=LIFE, key=key, is_allocation=True))
-    journal.record(partial(KeyAllocated, request=request, addresses=((RING, Range(address, address + 1)),)))
+    journal.record(
+        partial(KeyRequested, request_id=request, machine="n1", identity=LIFE, key=key, is_allocation=True)
+    )
+    journal.record(
+        partial(KeyAllocated, request_id=request, addresses=((RING, Range(address, address + 1)),))
+    )
 
 
 def test_a_planted_duplicate_is_found() -> None:
@@ -73,7 +77,9 @@ def test_marks_last_until_they_end() -> None:
 def test_a_refusal_gives_nothing() -> None:
     """A refused request does not count as an allocation."""
     journal = Journal()
-    journal.record(partial(Asked, request=1, machine="n1", life=LIFE, key="k", is_allocation=True))
-    journal.record(partial(Refused, request=1, reason="exhausted", detail=""))
+    journal.record(
+        partial(KeyRequested, request_id=1, machine="n1", identity=LIFE, key="k", is_allocation=True)
+    )
+    journal.record(partial(Refused, request_id=1, reason="exhausted", detail=""))
 
     assert (journal.given_count, journal.checkers.violations) == (0, [])

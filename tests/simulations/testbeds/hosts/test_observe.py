@@ -34,7 +34,7 @@ def test_a_daemon_shows_what_it_has(host: Host) -> None:
     (shown,) = views.values()
     (run,) = shown.rings[RING]
     assert at_once
-    assert (run.start, run.stop, run.owner) == (FIRST, LAST + 1, shown.life)
+    assert (run.start, run.stop, run.owner) == (FIRST, LAST + 1, shown.identity)
     assert (shown.free, shown.used, shown.size, len(shown.keys)) == ({"default": 59}, {"default": 2}, 62, 2)
     assert (shown.serving, shown.alive, shown.outgoing, shown.unreachable) == (True, frozenset({"n1"}), 0, 0)
 

@@ -67,9 +67,11 @@ class ExternalIpam(ABC):
     @abstractmethod
     async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
         """
-        Allocates all requested addresses or none, and returns them without prefix lengths.
+        Allocates the requested addresses, and returns them without prefix lengths.
 
-        A Service keeps the addresses that it already has.
+        A Service keeps the addresses that it already has. If the call fails, some new addresses can remain
+        allocated to the Service, for example because the rollback failed too. Repeating the call reuses them,
+        and `release` frees them.
         """
 
     @abstractmethod

@@ -19,12 +19,13 @@ FROM_NODE = "WEAVEIPAM-FROM-NODE"
 THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES", "WEAVEIPAM-SERVICES"
 """The chains that close ports: to pods on this node and on other nodes, and on Service addresses."""
 MOVED = "WEAVEIPAM-MOVED"
-"""The chain that forwards open connections to the node that previously had their Service address."""
+"""The chain that forwards open connections to the previous node after a Service address has moved here."""
 HOST_PORTS = "WEAVEIPAM-HOST-PORTS"
 """
-Not a real chain: its rules must return from the parent chain, so they are inlined at the top of the parent.
+The name for the rules that exempt Service addresses from the host ports of the CNI plugin `portmap`.
 
-This name is their comment, by which they are found again.
+This is not a real chain. The rules must return from `portmap`'s own chain, so they are inserted at its top.
+Each rule has this name as its comment, by which it is found again.
 """
 PARENTS: Mapping[str, tuple[str, str]] = {
     MASQUERADE: ("nat", "POSTROUTING"),
@@ -93,9 +94,10 @@ def node_chains(version: int, pods: Pods, ports: Collection[Port]) -> tuple[Chai
     """
     Returns the two chains that stop pods from reaching `ports`: on this node, and on other hosts.
 
-    The second chain covers every destination that is not a pod, because a node does not know all addresses of
-    the other nodes, and they cannot recognize a pod's packet once it is masqueraded. Both chains see a packet
-    after kube-proxy has rewritten its destination, and before its source is rewritten.
+    The other nodes cannot block these packets themselves, because masquerading hides that a packet comes from
+    a pod. This node does not know all addresses of the other nodes, so the second chain covers every
+    destination that is not a pod. Both chains see a packet after kube-proxy has rewritten its destination,
+    and before its source is rewritten.
     """
     prefixes = [prefix for prefix in pods.prefixes if prefix.version == version]
     origins = [f"-s {prefix}" for prefix in prefixes] + [f"-i {POD_DEVICES}+"] * pods.by_device

@@ -1,8 +1,9 @@
 """
 Installs and repairs weaveipam's iptables chains. `chains` and `masquerade` build their rules.
 
-Our chains hang off the built-in iptables chains, because an ACCEPT anywhere else would not stop the policy of
-a built-in chain from dropping the packet.
+Each of our chains is called from a built-in iptables chain, its *parent*. A separate nftables table would not
+work, because an ACCEPT there does not stop the policy of a built-in chain from dropping the packet. The
+iptables binaries exist in two *variants*, `nft` and `legacy`, which do not see each other's rules.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Needs(NamedTuple):
     """This node's address, or None if it is not known."""
     moved: Mapping[Address, Address] = MappingProxyType({})
     """
-    The previous node's address for each Service address whose open connections are forwarded to that node.
+    Maps each Service address that has just moved here to the node to which its open connections are sent.
     """
 
 
@@ -78,10 +79,11 @@ class Firewall:
         """The IP version and name of each unwanted chain that is known to be absent."""
         self._last_applied: tuple[Needs, int | None] | None = None
         """
-        The last needs that were fully applied, and the nftables generation before they were applied.
+        The last inputs that were fully applied, and the nftables generation just before they were applied.
 
-        None if the next call must check every chain: after a failure, or if the host does not use the `nft`
-        variant.
+        The kernel increments the generation with every rule change, so nothing needs checking while both
+        values stay the same. None if the next call must check every chain: after a failure, or if the host
+        does not use the `nft` variant.
         """
 
     def keep(self, needs: Needs) -> None:

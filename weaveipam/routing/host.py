@@ -1,9 +1,14 @@
 """
-Reconciles this host's kernel with the daemon's routing view: the tunnel, its peers, and the routes.
+Reconciles this host's VXLAN tunnel and routes with the daemon's view of the cluster.
 
-The *underlay* is the network between the nodes. A node is *far* if this host can reach its pods only through
-the VXLAN tunnel. *Sources* are this node's own addresses on the tunnel, which the host uses as source
-addresses when it sends to pods on far nodes.
+The *routing view* lists the pools, the nodes, and which node owns which addresses. The host gets a route to
+the pods of every other node, either directly or through the tunnel. This module uses the following terms:
+
+- The *underlay* is the network between the nodes, and the *uplinks* are this host's devices that lead to it.
+- A node is *far* if this host can reach its pods only through the tunnel.
+- *Sources* are this node's own addresses on the tunnel. The host uses them as source addresses when it sends
+  packets to pods on far nodes.
+- The *export table* is an optional routing table, whose routes a BGP daemon on this host advertises.
 """
 
 from __future__ import annotations
@@ -214,8 +219,9 @@ class Host:
         """
         Returns the view without the pools whose routes would make hosts unreachable.
 
-        A pool that already has routes keeps them, because its pods need them, and a host can join a new
-        network at any time. The second result describes the overlap of each such pool, by pool name.
+        A pool that already has routes stays in the view, because its pods depend on them. This happens if the
+        host joins an overlapping network after the pool was routed. The second result describes the overlap
+        of each such pool, by pool name.
         """
         nodes = [node for node in view.nodes.values() if node is not None]
         problems = {pool.name: self._why_unroutable(pool, underlay, nodes) for pool in view.pools}
@@ -245,7 +251,7 @@ class Host:
         return why_unroutable(pool.prefixes, underlay, nodes, remedy)
 
     def _is_named(self, pool: RoutedPool) -> bool:
-        """Returns False if only `*` selects the pool, in which case the configuration cannot exclude it."""
+        """Returns whether `routes.pools` selects the pool without relying on the wildcard `*`."""
         return ALL not in self._config.pools or pool.name in self._config.pools
 
     def _may_lack_routes(self, pool: RoutedPool) -> bool:
@@ -307,9 +313,9 @@ class Host:
         """
         Returns the pool that should supply this node's tunnel address, for each IP version that needs one.
 
-        Pools that the configuration lists by name come first, so that a new pool does not change the node's
-        address. A fully reserved range comes last, and only lets the node keep an address that it already
-        has.
+        Pools that the configuration lists by name are preferred, so that creating another pool does not
+        change the node's address. A fully reserved range cannot supply new addresses. Its pool is used only
+        if there is no other, and the node already has an address from that range.
         """
         named_first = sorted(view.pools, key=lambda pool: pool.name not in self._config.pools)
         kept: dict[int, str] = {}

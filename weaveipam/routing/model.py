@@ -1,9 +1,8 @@
 """
 The data types of the routes process: routes, route changes, and the daemon's routing view.
 
-`owners.read(document)` converts the daemon's JSON response to a `View`. `plan.plan_routes(view, before)`
-plans the routes for that view, where `before` are the kernel's current routes. `plan.changes(old, new)`
-returns the order in which routes are installed and deleted.
+The routing view (`View`) describes the pools, the nodes, and which node owns which addresses. The module
+`owners` fetches it from the daemon, and `plan` computes from it the routes that this node needs.
 """
 
 from __future__ import annotations
@@ -52,7 +51,11 @@ class RoutedPool(NamedTuple):
     manual: bool = False
     """Whether the pool serves only requests that specify it."""
     reserved: frozenset[Prefix] = frozenset()
-    """The pool's reserved addresses. A fully reserved range has the same prefixes here as in `prefixes`."""
+    """
+    The reserved prefixes, whose addresses are allocated only to requests that specify them.
+
+    If a whole range is reserved, its prefixes appear both here and in `prefixes`.
+    """
 
 
 class Piece(NamedTuple):
@@ -92,10 +95,11 @@ class View:
     """The ranges of the pools, each with its owner. Addresses that are not listed have no owner."""
     lent: tuple[Piece, ...]
     """
-    Addresses that are used on another node than their owner's, each with the member that uses it.
+    The addresses that are in use on a node other than their owner, each with the member that uses it.
 
-    These are this node's addresses that pods on other nodes use, and other owners' addresses that local pods
-    use or used until a moment ago. The owners forward packets for the latter to this node.
+    There are two cases: this node owns the address and a pod on another node uses it, or another node owns
+    the address and a local pod uses it (or did until a moment ago). In both cases, the owner forwards the
+    packets.
     """
     missing: frozenset[str] = frozenset()
     """The names in `unrouted` for which no pool exists."""

@@ -32,7 +32,7 @@ _RETRY_DELAYS_S = (0.1, 0.3, 1.0)
 _RESOLVE_S = 1.0
 """The time budget in seconds for resolving members' hostnames. The rest wait for the next response."""
 _IDLE_RATIO = 4.0
-"""The ratio of idle time to CPU time, which limits the process to a fifth of a core."""
+"""How many times as long the thread pauses as the last view took to process. This limits CPU usage to 20%."""
 _IDLE_S_MAX = 1.0
 
 
@@ -57,7 +57,11 @@ class OwnersWatch:
         self._resolved: dict[str, Address | None] = {}
         """The address of each member hostname, or None if it has never been resolved."""
         self.view: View | None = None
-        """The latest view with known owners or, until there is one, the latest view. None at first."""
+        """
+        The view to route by, or None until the daemon has responded.
+
+        Once the daemon has known the address owners, a later view without them does not replace this one.
+        """
         self._version = ""
         """The version of the last response, even if that response was not stored in `view`."""
         self.trouble = "the daemon has not responded yet"

@@ -1,7 +1,7 @@
 """
 Plans the routes that a node needs, and the order in which to change them. This module performs no I/O.
 
-The planner describes the pools as *stretches*, which are address ranges with one next hop each, and
+The pools are first divided into *stretches*, which are address ranges with a single next hop. The module
 `prefixes` then converts the stretches to as few routes as possible.
 """
 
@@ -32,9 +32,9 @@ def plan_routes(view: View, before: Collection[NodeRoute] = ()) -> frozenset[Nod
     """
     Returns the smallest set of routes that a node needs, with at most one route per prefix.
 
-    The routes cover only pool addresses. An address is routed to the node that owns it or, if this node has
-    lent it to a pod on another node, to that node. This node's own addresses, and addresses without an owner,
-    are unreachable unless a local pod has them.
+    The routes cover only pool addresses. An address is normally routed to the node that owns it. If this node
+    owns the address, but a pod on another node uses it (see `View.lent`), it is routed to that node. This
+    node's remaining addresses, and those without an owner, are unreachable unless a local pod has them.
 
     Missing information never changes a route. If the daemon does not know the owners, the current routes are
     kept. If a member's address is unknown, its packets go where they went before.
@@ -82,7 +82,7 @@ def _member_hops(view: View) -> dict[str, _Hop]:
 
 
 def _stretches(pieces: Iterable[Piece], hops: Mapping[str, _Hop], family: Family) -> list[Stretch[_Hop]]:
-    """Converts sorted pieces to disjoint stretches with next hops. If pieces overlap, the first wins."""
+    """Converts sorted member ranges to disjoint stretches. Where two ranges overlap, the first one wins."""
     found: list[Stretch[_Hop]] = []
     stop = 0
     for piece in pieces:

@@ -1,11 +1,13 @@
 """
 Restores the routes to this host's pods, and their gateway addresses, if another program deletes them.
 
-Each such route or address is a *part* of a pod's link (see `pod_links`). Only parts that have been observed
-in the kernel are restored, and only while their device exists. The CNI plugins tear down a pod by deleting
-its device, so nothing is restored for a pod that is being deleted. A pod has no way to request a route.
+For example, a network manager may flush the veth device that connects a pod to the host. Each route and
+gateway address on such a device is a *part* of the pod's link (see `pod_links`). This module remembers the
+parts that it observes in the kernel, and adds them again if they disappear while their device still exists.
 
-The observed parts are saved in a file for the next routes process, so none of this depends on the daemon.
+The CNI plugins tear down a pod by deleting its device, so nothing is restored for a deleted pod. And because
+only observed parts are restored, a pod cannot trick the host into adding a route. The observed parts are
+saved in a file, so they survive a restart of this process without help from the daemon.
 """
 
 from __future__ import annotations
@@ -111,7 +113,7 @@ class PodRoutes:
             if part in before or any(part.address in prefix for prefix in self._prefixes)
         ]
         names = {device: pod_device(device) for device in {part.device for part in (*before, *ours)}}
-        # A device that has a different name now belongs to another pod, although its index is the same.
+        # The kernel can reuse an index. If the device's name has changed, it belongs to another pod.
         kept = [part for part, name in before.items() if names[part.device] == name]
         latest = {part.address if part.is_route else part: part for part in (*kept, *ours)}
         return {part: name for part in latest.values() if (name := names[part.device])}

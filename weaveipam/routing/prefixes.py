@@ -70,7 +70,8 @@ def merge_adjacent(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
     Merges adjacent stretches that have the same hop.
 
-    >>> [tuple(stretch) for stretch in joined([Stretch(0, 2, "a"), Stretch(2, 4, "a"), Stretch(5, 6, "a")])]
+    >>> stretches = [Stretch(0, 2, "a"), Stretch(2, 4, "a"), Stretch(5, 6, "a")]
+    >>> [tuple(stretch) for stretch in merge_adjacent(stretches)]
     [(0, 4, 'a'), (5, 6, 'a')]
     """
     found: list[Stretch[Hop]] = []
@@ -86,7 +87,7 @@ def flatten(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
     Resolves nested prefixes by longest prefix match, and returns sorted, disjoint stretches.
 
-    >>> [tuple(stretch) for stretch in flattened([Stretch(4, 6, "b"), Stretch(0, 8, "a")])]
+    >>> [tuple(stretch) for stretch in flatten([Stretch(4, 6, "b"), Stretch(0, 8, "a")])]
     [(0, 4, 'a'), (4, 6, 'b'), (6, 8, 'a')]
     """
     found: list[Stretch[Hop]] = []
@@ -114,11 +115,12 @@ def _close(prefix: Stretch[Hop], at: int, found: list[Stretch[Hop]]) -> int:
 
 _Node: TypeAlias = tuple[int, int, int, "tuple[_Node, _Node] | None"]
 """
-An aligned block of addresses as a node of a binary tree: its start, size, candidate hops and two halves.
+A node of a binary tree over an aligned block of addresses: its start, size, candidate hops and two halves.
 
-The candidates are a bit set of the hops that minimize the number of prefixes when they are assigned to the
-whole block. A leaf has no halves and exactly one hop. Nodes are plain tuples for speed, because an uneven
-ring needs ten for each of its boundaries.
+The candidates are a bit set. Each of them, if it is used as the route for the whole block, minimizes the
+number of additional prefixes that are needed inside the block. A leaf has no halves and exactly one
+candidate. Nodes are plain tuples for speed, because each unaligned boundary between two ranges takes about
+ten of them.
 """
 
 
@@ -134,7 +136,7 @@ def aggregate(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Iterat
         order: All hops, in order of preference for when several give equally few prefixes.
 
     >>> halves = [Stretch(0, 3, "a"), Stretch(3, 4, "b"), Stretch(4, 8, "a")]
-    >>> [tuple(stretch) for stretch in aggregated(halves, "ab")]
+    >>> [tuple(stretch) for stretch in aggregate(halves, "ab")]
     [(0, 8, 'a'), (3, 4, 'b')]
     """
     bits = {hop: 1 << index for index, hop in enumerate(order)}

@@ -42,7 +42,7 @@ _PROTOCOL_OFFSET = 5
 _HEADER_TABLE_MAX = 255
 _PLACEHOLDER = IPv4Address(0)
 """
-A placeholder for a missing gateway, and for the node of a route to delete, where the node is irrelevant.
+A dummy address, which stands in for a missing gateway, and for the irrelevant node of a route to delete.
 """
 
 

@@ -1,4 +1,9 @@
-"""Chooses how packets reach each node: directly, or through the tunnel."""
+"""
+Chooses how packets reach each node: directly, or through the VXLAN tunnel.
+
+A direct route uses the other node as its gateway, which works only if that node is a neighbour, on one of
+this host's subnets. Nodes that need the tunnel are called *far*.
+"""
 
 from __future__ import annotations
 

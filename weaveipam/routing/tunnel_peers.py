@@ -1,7 +1,9 @@
 """
 Manages the neighbour and forwarding (FDB) entries of the VXLAN tunnel (RFC 7348), for each remote node.
 
-The tunnel needs neither MAC learning nor flooding, because every node derives the MAC addresses of all other
+A route through the tunnel has a gateway address. A neighbour entry maps that gateway to the MAC address of
+the remote node's tunnel device, and a forwarding entry maps the MAC address to the node's IP address. The
+tunnel needs neither MAC learning nor flooding, because every node derives the MAC addresses of all other
 nodes from their IP addresses.
 """
 
@@ -33,7 +35,11 @@ _DST, _LLADDR = 1, 2
 _PERMANENT, _NOARP = 0x80, 0x40
 _SELF = 0x02
 _STAND_INS = IPv4Network("240.0.0.0/5")
-"""Reserved addresses that no host has. They serve only as neighbour table keys, and appear in no packet."""
+"""
+The range of placeholder gateways for IPv6 nodes, on a tunnel that has IPv6 disabled.
+
+No host has these reserved addresses. They serve only as keys of neighbour entries, and appear in no packet.
+"""
 
 
 @lru_cache(maxsize=1 << 13)
@@ -96,15 +102,15 @@ class TunnelPeers:
 
     def ipv4_gateway(self, node: Address) -> IPv4Address:
         """
-        Returns the gateway for a node in a tunnel without IPv6.
+        Returns the gateway for routes to a node, on a tunnel that has IPv6 disabled.
 
-        A node that has an IPv6 address gets a unique stand-in from `_STAND_INS`.
+        An IPv4 node is its own gateway. An IPv6 node gets a unique placeholder address from `_STAND_INS`.
         """
         if isinstance(node, IPv4Address):
             return node
         mac = mac_of(node)
         gateway = _STAND_INS[int.from_bytes(mac) % _STAND_INS.num_addresses]
-        # If another node's MAC address hashes to the same stand-in, take the next free one.
+        # If another node's MAC address hashes to the same placeholder, use the next free one.
         while self._taken.setdefault(gateway.packed, mac) != mac:
             gateway += 1
         return gateway

@@ -1,4 +1,10 @@
-"""Reads this host's view of the underlay, the network between the nodes: addresses, subnets and gateways."""
+"""
+Reads how this host is connected to the *underlay*, the network between the nodes.
+
+The host's addresses, subnets and default gateways determine which nodes it can reach without the tunnel, and
+whether the routes for a pool would cut the host off from its own network. An *entry* is the raw payload of
+one netlink message.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +28,12 @@ IFADDR = struct.Struct("=BBBBI")
 SERVICE_METRIC = 2087
 """The metric that marks an address in the kernel as a Service address."""
 _PEER, _LOCAL, _METRIC = 1, 2, 9
-"""`IFA_*` attribute numbers. The kernel omits the local address if it equals the peer address."""
+"""
+The attribute numbers `IFA_ADDRESS`, `IFA_LOCAL` and `IFA_RT_PRIORITY`.
+
+For an IPv6 address without a point-to-point peer, the kernel omits `IFA_LOCAL`, and reports the address
+itself in `IFA_ADDRESS`.
+"""
 _LINK_SCOPE = 253
 """Addresses with this scope or a higher one are reachable only from the same link."""
 _ROUTE_BYTES = 12
@@ -48,10 +59,10 @@ class DeviceState(NamedTuple):
     @property
     def is_segment(self) -> bool:
         """
-        Whether the device is on a layer 2 segment.
+        Whether the device is on a layer 2 segment, such as Ethernet.
 
-        Only on such a device is a packet delivered to the gateway of its route. A VPN device ignores the
-        gateway, and forwards by destination address.
+        Only such a device delivers a packet to the gateway of its route, which direct routes to pods rely on.
+        A VPN device ignores the gateway, and forwards by destination address.
         """
         return not self.flags & (_LOOPBACK | _POINT_TO_POINT | _NO_ARP)
 
@@ -82,7 +93,11 @@ class Underlay:
     """The indexes of the devices in `assigned` that are not on a layer 2 segment, such as WireGuard's."""
 
     def is_neighbour(self, node: Address, *, on_segment: bool = False) -> bool:
-        """Returns whether a node is reachable without a router, and with `on_segment` also without a VPN."""
+        """
+        Returns whether a node is in one of this host's subnets, and so is reachable without a router.
+
+        With `on_segment`, subnets on devices that are not on a layer 2 segment, such as VPNs, do not count.
+        """
         return any(
             node in assigned.interface.network and node != assigned.interface.ip
             for assigned in self.assigned
@@ -221,7 +236,7 @@ def api_service() -> Address | None:
     """
     Returns the cluster IP of the `kubernetes` Service, or None if this process does not run in a pod.
 
-    The address shows where the Service CIDR is, because all other cluster IPs are close to it.
+    This address lies in the Service CIDR, so a pool that contains it overlaps the Service CIDR.
     """
     try:
         return ip_address(os.environ.get("KUBERNETES_SERVICE_HOST", ""))

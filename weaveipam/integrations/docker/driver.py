@@ -35,9 +35,9 @@ NAME_OPTION = "com.docker.network.endpoint.name"
 TYPE_OPTION, GATEWAY_TYPE = "RequestAddressType", "com.docker.network.gateway"
 ADDRESS_SPACE = "weaveipam"
 """
-The name of both the local and the global address space.
+The name that the driver reports for both the local and the global address space.
 
-If the two are the same, Docker 27 accepts a subnet to which its host has a route.
+Using one name for both makes Docker 27 accept a subnet to which its host already has a route.
 """
 OFFERS_MAX = 16
 """
@@ -161,8 +161,9 @@ class Driver:
         """
         Returns whether dockerd is still creating the Docker network that has this subnet.
 
-        If so, an anonymous request for a specific address is for `--aux-address` rather than `--ip`. When in
-        doubt, the result is False, because only a container's allocation is exclusive.
+        During creation, an anonymous request for a specific address comes from `--aux-address`. Later it
+        comes from a container's `--ip`. If dockerd cannot be queried, the result is False, which is the safe
+        choice: several hosts may share an auxiliary address, whereas a container's address must be exclusive.
         """
         if self._require_mac:
             return True
@@ -197,7 +198,8 @@ class Driver:
         """
         Allocates the lowest address that a container without `--ip` has released on this host.
 
-        Docker's own allocator does the same, so a container that restarts usually keeps its address.
+        Docker's own allocator does the same, so a container that restarts usually keeps its address. Returns
+        None if no such address can be allocated again.
         """
         entries = (await self._client.history(DOCKER_DYNAMIC, local=True)).entries
         self._unavailable_keys &= {entry.allocation.key for entry in entries}
@@ -217,7 +219,8 @@ class Driver:
                 raise
             except RefusedError:
                 self._unavailable_keys.add(last.key)
-                # Its owner may be down, in which case every further attempt would wait for it too.
+                # The daemon that owns the address may be down, and trying more addresses would wait for it
+                # each time.
                 return None
             self._unavailable_keys.add(last.key)
         return None
@@ -307,7 +310,11 @@ def _is_in_subnet(allocation: Allocation, subnet: Subnet) -> bool:
 
 
 def _field(call: Document, name: str, kind: type) -> Any:
-    """Returns a field of a call, or its type's empty value, because Go encodes an empty map as null."""
+    """
+    Returns a field of a call, after checking that it has the type `kind`.
+
+    A missing or null field yields the type's empty value, because Go encodes an empty map as null.
+    """
     if not call:
         # dockerd retries a call whose connection broke, but has already consumed the request body.
         raise CallError("the driver was restarted during this call. Repeat the command")

@@ -1,8 +1,9 @@
 """
 Prevents the gateways and auxiliary addresses of Docker networks from being assigned to containers.
 
-All hosts with the same Docker network share these addresses. The first host allocates each one durably, and
-the other hosts accept that allocation.
+An auxiliary address is one that the user has set aside with `docker network create --aux-address`, for
+example for a router. All hosts that create the same Docker network use the same gateway and auxiliary
+addresses. The first host allocates each of them durably, and the other hosts accept that allocation.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ class Gateways:
         self._log = log
         self._protected: set[tuple[str, IPAddress]] = set()
         """
-        The addresses that this host's Docker networks use, each with its pool's weaveipam network.
+        The protected addresses of this host's Docker networks, as (weaveipam network, address) pairs.
 
-        Some of them may not be allocated yet.
+        An address is listed even if its allocation has not succeeded yet.
         """
 
     def has(self, network: str, address: IPAddress) -> bool:

@@ -43,8 +43,9 @@ def endpoint_of(allocation: Allocation) -> Endpoint | None:
 
 def matches(endpoints: Iterable[Endpoint]) -> set[Endpoint]:
     """
-    Returns every `endpoint_of` result that matches one of the endpoints.
+    Returns the values that `endpoint_of` can have for the allocations of these endpoints.
 
-    Each endpoint appears twice, with its MAC address and with `UNKNOWN_MAC`.
+    An allocation may not be labelled with its MAC address yet, so the result contains each endpoint twice:
+    with its real MAC address, and with `UNKNOWN_MAC`.
     """
     return {each for endpoint in endpoints for each in (endpoint, endpoint._replace(mac=UNKNOWN_MAC))}

@@ -84,8 +84,8 @@ class Reconciler:
 
     async def _run_round(self) -> None:
         await self._engine.connect()
-        # List the containers first, and hold back releases until the allocations are listed too. Otherwise a
-        # listed container could appear to have no allocation.
+        # List the containers first, and block releases until the allocations are listed too. Otherwise a
+        # container that stops in between would appear to be running without an allocation.
         async with self._releases.lock:
             networks = await self._engine.networks()
             now = time.monotonic()
@@ -117,7 +117,8 @@ class Reconciler:
         """
         Labels allocations with the names and MAC addresses of their containers.
 
-        The caller must hold the release lock, because repeating a claim could otherwise undo a release.
+        Labels are updated by claiming the address again. The caller must hold the release lock, because such
+        a claim would recreate an allocation that was released in the meantime.
         """
         for network in networks:
             for endpoint, name in network.endpoints.items():
@@ -142,8 +143,8 @@ class Reconciler:
         """
         errors = await self._engine.failed_restarts([network.name for network in networks])
         for name in (name for name, error in errors.items() if NO_DAEMON in error):
-            # Let queued releases finish first, because they need the dockerd connection that a start
-            # occupies.
+            # Starting a container occupies the only connection to dockerd. Queued releases need that
+            # connection too, so let them finish first.
             await self._releases.wait(self._interval_s)
             if why := await self._engine.start(name):
                 self._log(Report.warning("docker-not-started", container=name, detail=why))

@@ -96,8 +96,8 @@ class Releases:
         found = await self._client.lookup(release.address, network=release.network, local=True)
         for allocation in found.allocations:
             if (endpoint := endpoint_of(allocation)) is not None:
-                # dockerd's API does not respond during startup or shutdown, so its release call has to be
-                # trusted then.
+                # dockerd's API does not respond while dockerd starts or shuts down. The container list cannot
+                # be checked then, so release the address as requested.
                 with suppress(EngineError):
                     networks = await self._engine.networks()
                     if any(endpoint in matches(network.endpoints) for network in networks):

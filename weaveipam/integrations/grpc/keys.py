@@ -1,9 +1,9 @@
 """
-Creates, finds and releases durable allocations that have cluster-wide keys.
+Creates, finds and releases the allocations in which the PureLB service stores its state.
 
-The PureLB service keeps all of its state in such allocations, because they can be found and released from any
-node. A lookup fails, rather than reporting that nothing exists, if a daemon that might have the allocation
-does not respond.
+These allocations are durable, and have cluster-wide keys, so they can be found and released through any
+daemon. If a daemon that might store an allocation does not respond, a lookup raises an error instead of
+reporting that the allocation does not exist.
 """
 
 from __future__ import annotations
@@ -56,7 +56,9 @@ class Keys:
         """
         Returns an instance for the named pool.
 
-        `no-such-pool` is raised only if the daemon is ready, because until then it may not know all pools.
+        Raises:
+            RefusedError: the pool does not exist, or the daemon is not ready and so may not know the pool
+                yet.
         """
         status = await daemon.status()
         if not status["ready"]:
@@ -74,8 +76,8 @@ class Keys:
         """
         Returns the name of the pool that overlaps the IPv6 range `addresses`, creating one if necessary.
 
-        A new pool's name is `name`, followed by the network unless that is the default, and by a number if
-        the name is taken.
+        A new pool is called `name` in the default network, and `name-NETWORK` in any other. If a pool of that
+        name exists already, a number is appended.
         """
         if (found := self._pool_with(addresses)) is not None:
             return found
@@ -95,7 +97,7 @@ class Keys:
         return name
 
     async def find(self, key: str) -> KeyEntry | None:
-        """Returns the allocation of a key, if any. Only the daemon that may have the key must respond."""
+        """Returns the allocation of a key, or None. Only the daemon responsible for the key is queried."""
         listed = await ask_owner(self._daemon, cluster_name(key), network=self._network, wait=WAIT_S)
         return _first(listed, key=key)
 
@@ -105,9 +107,10 @@ class Keys:
 
     async def another(self, label: str, value: str, *, than: str) -> KeyEntry | None:
         """
-        Returns an allocation that has the given label and whose key is not `than`.
+        Returns an allocation that has the given label, ignoring the one whose key is `except_key`.
 
-        None is returned only if every daemon that may have a cluster-wide key has responded.
+        If none is found, but a daemon that might store one has not responded, this raises `RefusedError`
+        instead of returning None.
         """
         listed = await list_named(self._daemon, label=f"{label}={value}", network=self._network, wait=WAIT_S)
         return _first(listed, other_than=than)
@@ -147,7 +150,11 @@ class Keys:
 
 
 def _first(listed: Listed, *, key: str | None = None, other_than: str = "") -> KeyEntry | None:
-    """Returns the first matching allocation. Raises `RefusedError` if an incomplete list has none."""
+    """
+    Returns the first allocation that has the key `key`, if given, and not the key `other_than`.
+
+    Raises `RefusedError` if there is no such allocation, but some daemons have not responded.
+    """
     for found in listed.allocations:
         if key in {None, found.key} and found.key != other_than:
             return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")

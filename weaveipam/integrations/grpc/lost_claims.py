@@ -1,8 +1,9 @@
 """
-Detects lost k8s-ipam claims, and notifies the clients that watch them, so that they claim again.
+Detects lost k8s-ipam claims, and notifies their clients, so that they repeat the claims.
 
-A claim is lost if its allocation no longer exists, or if a prefix that contains it has changed. Only claims
-that this process has served are tracked. The notifications are the responses of the `WatchClaim` method.
+A claim is a client's request for an address or a prefix. It is *lost* if its allocation no longer exists, or
+if a prefix that contains the allocation has changed. Clients receive the notifications through the streaming
+`WatchClaim` method. Only the claims that this process has served are tracked.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ SWEEP_S = 30.0
 
 class _TrackedClaim(NamedTuple):
     holding: Holding
+    """The claim's result at the time when it was served."""
     header: Message
 
 
@@ -43,10 +45,12 @@ class LostClaims:
         self._planner = planner
         self._expires = expires
         self._tracked: dict[tuple[InstanceName, Owner], _TrackedClaim] = {}
+        """The served claims, by network instance and by the claim's identity."""
         self._watchers: dict[asyncio.Queue[Message], Message] = {}
         """Maps each client's notification queue to the owner kind (`GVK`) that the client watches."""
         self._revision, self._swept_at = "", -math.inf
         self._unchecked: set[InstanceName] = set()
+        """The network instances whose claims still have to be checked."""
         """The network instances whose check is due or has failed."""
         self._expiry_refusal: PlanError | None = None
         """The error from the last attempt to delete expired claims, or None if it succeeded."""

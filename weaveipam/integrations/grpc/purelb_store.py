@@ -1,11 +1,14 @@
 """
 Allocates addresses for PureLB's Services. All state is stored in the daemons, and none in this process.
 
-A Service has one key for each pool and address family. If the Service has no sharing key, the address is
-allocated to that key. Otherwise the shared address has a key of its own, and each Service's key holds a
-*share*: an allocation of a dummy address, with a label that refers to the shared address's key. A share is
-created before the shared address and released after it, so that killing the process between the two steps
-never leaves an address without a Service.
+A Service has one allocation key for each pool and address family. Normally, the Service's address is
+allocated directly to that key.
+
+Services with the same *sharing key* (a PureLB annotation) use the same address, which is then allocated to a
+separate key. To record which Services use the address, each Service's own key gets a *share*: an allocation
+of a dummy address, whose label refers to the key of the shared address. A share is created before the shared
+address and released after it, so a crash between the two steps never leaves an address that belongs to no
+Service.
 """
 
 from __future__ import annotations
@@ -106,7 +109,7 @@ class ServiceStore:
                 attempted[family] = None
                 held[family] = await self._allocate_family(holder, family, wanted[family], sharing_key)
         except DaemonError:
-            # If the rollback fails, the leftovers belong to the Service until its next call.
+            # If the rollback fails too, the new addresses stay allocated to the Service until its next call.
             with suppress(DaemonError):
                 await self._release(holder, attempted)
             raise
@@ -116,7 +119,8 @@ class ServiceStore:
         self, holder: PoolService, family: Family, address: str | None, sharing_key: str
     ) -> str:
         keys = holder.keys
-        # A killed process may have left a share without an address.
+        # A crash may have left behind a share whose shared address does not exist, so remove that share
+        # first.
         await self._release_family(holder, family, None)
         if not sharing_key:
             return await keys.allocate(holder.key(family), holder.labels, keys.pool, address or family)
@@ -132,7 +136,7 @@ class ServiceStore:
             return await keys.allocate(shared, labels, keys.pool, address or family)
 
     async def _release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
-        """Releases every address that it can, even if the daemon that has one of them is unreachable."""
+        """Releases the given addresses. If one release fails, the others still run before this raises."""
         refusals: list[DaemonError] = []
         for family, address in wanted.items():
             try:

@@ -1,4 +1,10 @@
-"""Parses and serializes weaveipam's own allocations, as they appear in backups and `allocations -o json`."""
+"""
+Parses and serializes weaveipam's own allocations, as they appear in backups and `allocations -o json`.
+
+An allocation can have a *sticky name*, such as the name of a StatefulSet pod. After such an allocation is
+released, its addresses are retained under a special key for the next request with the same name. The name is
+*idle* during that time.
+"""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ _EDGES_MIN = 4
 
 
 class _UsedAddress(NamedTuple):
-    """An address that Calico has allocated."""
+    """An address that Calico has allocated, with its location in the input (`where`) for messages."""
 
     where: str
     address: Address
@@ -93,7 +93,7 @@ class _UsedAddress(NamedTuple):
 
 
 class _Addresses(NamedTuple):
-    """Calico's reservations, blocks and allocated addresses."""
+    """The address ranges that Calico has reserved, divided into blocks, and allocated."""
 
     reserved: Ranges
     blocks: Ranges
@@ -113,6 +113,8 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
         raise FormatError("there is no IPPool and no IPAMBlock of Calico")
     faults: list[Fault] = []
     uses = [use for block in found["IPAMBlock"] for use in _used_addresses(block, faults)]
+    # An address without a node belongs to no pod, but for example to a Service. No node imports it, so it is
+    # reserved in its pool instead.
     nodeless = [(use.address[0], Range(use.address[1], use.address[1] + 1)) for use in uses if not use.node]
     reserved = [*_reservations(found["IPReservation"], faults), *nodeless]
     used = Ranges((family, Range(start, start + 1)) for family, start in (use.address for use in uses))
@@ -202,8 +204,9 @@ def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[So
         edges = (cidr.start, cidr.stop - 1) if cidr.size >= _EDGES_MIN else ()
         gateway = _free_gateway(cidr, [*reserved, *used], busy) if edges else None
         defaults = {
-            # Existing Calico pods may have the first and last address, so these are only reserved. New pods
-            # do not get them.
+            # weaveipam normally excludes a subnet's first and last addresses, but existing Calico pods may
+            # have them. So they are only reserved, which lets those pods keep them and withholds them from
+            # new pods.
             "set_aside": False,
             "reserve": texts(family, (Range(start, start + 1) for start in edges)),
             "gateway": "none" if gateway is None else format_address(family, gateway),

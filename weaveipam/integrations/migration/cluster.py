@@ -1,7 +1,8 @@
 """
 Data types and parsing helpers for importing from a cluster-wide IPAM, such as Calico or whereabouts.
 
-The IPAM that is being replaced is called the source. Its state is read from Kubernetes objects.
+The IPAM that is being replaced is called the *source*. Its state is read from Kubernetes objects, and
+converted to a `SourceCluster`.
 """
 
 from __future__ import annotations
@@ -35,10 +36,10 @@ class SourcePool:
     """The addresses that may be allocated only when a request specifies them, sorted."""
     busy: tuple[Range, ...] = ()
     """
-    The addresses that the source has allocated, or may allocate next, sorted.
+    The addresses that the source has allocated, or may allocate during the migration, sorted.
 
-    Adjacent ranges are not merged, so that an import can recognize the ranges that an earlier import
-    reserved.
+    The import reserves these ranges. Adjacent ones are not merged, so that a later import can recognize each
+    range that an earlier import has reserved.
     """
     notes: tuple[str, ...] = ()
     """Messages about settings of the source pool that have no equivalent in weaveipam."""
@@ -48,8 +49,8 @@ class SourcePool:
     """
     The parts of `range` from which NetworkAttachmentDefinitions (NADs) can assign addresses, sorted.
 
-    The rest of the range, except `busy`, may belong to other pools. The value is empty if no NAD assigns from
-    the range, and None if the source does not use NADs.
+    Addresses of `range` that are neither in these parts nor in `busy` may belong to other pools. The value is
+    empty if no NAD assigns addresses from the range, and None if the source does not use NADs.
     """
 
 
@@ -105,7 +106,10 @@ def group_by_kind(
     objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, SpecKeys]
 ) -> tuple[dict[str, list[Object]], dict[str, str]]:
     """
-    Groups the source's objects by kind. Also returns `facts` that list any unknown keys in them.
+    Groups the source's objects by kind, and ignores objects of other kinds and API versions.
+
+    Returns:
+        The objects by kind, and an entry for `SourceCluster.facts` that lists any unknown keys in them.
 
     Raises:
         FormatError: a kind, API version or key is misspelt. Ignoring that object or key would make the import

@@ -1,8 +1,10 @@
 """
-Represents the addresses that another IPAM has allocated, and groups them into claims for an import.
+Represents the addresses that another IPAM has allocated, and groups them by key for an import.
 
-Each parser in this package returns a `SourceEntry` for every address that is in use in its source, and a
-`Fault` for every record that it cannot use. `claims_of` then groups the entries by allocation key.
+The *source* is the data of that IPAM, such as a file or a set of Kubernetes objects. Each parser in this
+package returns a `SourceEntry` for every address that is in use in its source, and a `Fault` for every record
+that it cannot use. `claims_of` then builds one `ImportClaim`, a request for specific addresses, for each
+allocation key.
 """
 
 from __future__ import annotations

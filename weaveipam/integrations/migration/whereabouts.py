@@ -107,9 +107,10 @@ class _Pod(NamedTuple):
 
     def may_use(self, address: Address) -> bool:
         """
-        Returns True unless the pod's status shows that it is not using the address.
+        Returns whether the pod may be using the address. It is False only if the pod's status rules that out.
 
-        For example, a StatefulSet pod has the name of the pod that it replaces, but possibly not its address.
+        An allocation refers to its pod only by name. That is not enough, because a recreated StatefulSet pod
+        has the same name as its predecessor, but possibly another address.
         """
         if self.phase in {"Succeeded", "Failed"}:
             return False
@@ -312,7 +313,9 @@ def _find_network(pool: SourcePool, index: _Index, slices: Iterable[SourcePool])
     subnets = index.by_range.overlapping(pool.family, pool.range)
     if any(each.network_name == prefix for each in subnets):
         return prefix
-    # `node_slice_size` can be in the defaults file, so any larger CIDR may be sliced.
+    # An IPPool for one node's slice of a CIDR has the node's name in its prefix too. `node_slice_size` can be
+    # set in whereabouts' defaults file, which is not available here, so assume that any larger CIDR may be
+    # sliced.
     sliced = [each.network_name for each in subnets if each.is_sliced or each.range.size > pool.range.size]
     sliced += [
         each.network for each in slices if each.family is pool.family and each.range.covers(pool.range)
@@ -433,8 +436,9 @@ def _merge_pools(
         subnets = [each for each in subnets if each.network_name == pool.network]
         assignable = union(part for each in subnets for part in each.usable)
         if subnets and not assignable and not busy:
-            continue  # its NADs are invalid, which has already been reported
-        # A manual pool serves only the networks that specify its range, and never the pod network.
+            continue  # all NADs for this range are invalid, and have been reported as faults
+        # A manual pool serves only requests that specify it, so the pods' primary interfaces never get its
+        # addresses.
         settings: dict[str, Any] = {"gateway": "none", "manual": True}
         if subnets:
             namespace = min(each.nad.partition("/")[0] for each in subnets)

@@ -1,12 +1,14 @@
 """
-Allocates, updates and releases the addresses of k8s-ipam claims, on behalf of the planner.
+Allocates, updates and releases the single addresses that k8s-ipam claims request.
 
-A claim usually has an address of its own. If its selector matches no prefix, but does match another claim's
-static address, it gets a *reference* instead: a dummy allocation whose label records the selected address. A
-static address cannot be released while references to it exist.
+A *static* claim specifies its address, whereas a *dynamic* claim has a label selector for the prefixes to
+allocate from. A selector can also match another claim's static address, for example to find a gateway. If it
+matches no prefix but does match such an address, the claim gets a *reference*: an allocation of a dummy
+address, whose label records the selected address. A static address cannot be released while references to it
+exist.
 
-The parameter `plan` is always a snapshot of the network instance's prefixes, and `held` is the address or
-reference that a claim currently has.
+In all functions, `plan` is a snapshot of the network instance's prefixes, and `held` is the address or
+reference that the claim has now.
 """
 
 from __future__ import annotations
@@ -38,9 +40,9 @@ async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, held: Address
 
 async def is_dangling(store: PlanStore, plan: InstancePlan, held: Address) -> bool:
     """
-    Returns whether `held` refers to an address that is no longer a static address or a gateway.
+    Returns whether `held` is a reference whose target is no longer a static address or a gateway.
 
-    Such an address could be allocated to any other claim.
+    Such a reference is unsafe, because its target could be allocated to any other claim.
     """
     if not held.is_reference or any(held.ip == prefix.own_gateway for prefix in plan.around(held.ip)):
         return False
@@ -77,7 +79,7 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
     """
     Allocates an address, or a reference to one, for a claim that has no allocation.
 
-    A dynamic claim gets its previous address (its hint) back if possible.
+    If the status of a dynamic claim shows a previous address (`claim.hint`), that address is tried first.
     """
     stored = _allocation_labels(claim, labels)
     if claim.static is not None:
@@ -165,10 +167,11 @@ async def record_gateway(
     around = plan.around(held.ip)
     if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
         return
+    # The label stores the gateway as an offset from the start of the prefix.
     host, recorded = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
     is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not is_releasing
-    # Write the label only if it changes: a gateway is recorded if there is none yet, and the record is
-    # removed if it points to this address, which is not the gateway any more.
+    # There are two cases in which the label changes: this address is a gateway and none is recorded yet, or
+    # this address is recorded but is no longer a gateway.
     if recorded == (None if is_gateway else host):
         await store.label(around[0], names.GATEWAY, host if is_gateway else None)
 
@@ -181,7 +184,12 @@ async def delete(store: PlanStore, plan: InstancePlan, held: Address) -> None:
 
 
 async def restore(store: PlanStore, plan: InstancePlan, held: Address) -> None:
-    """Undoes `delete`. The cooldown keeps the address free in the meantime, unless its prefix is full."""
+    """
+    Undoes `delete` by allocating the same address again.
+
+    The address is normally still free, because a released address is not reused during its cooldown unless
+    its prefix is full.
+    """
     if held.is_reference:
         await store.allocate(plan.instance, held.key, held.labels, ())
     else:

@@ -1,9 +1,10 @@
 """
-Parses and validates k8s-ipam's NetworkInstance, IPPrefix and IPClaim documents.
+Parses and validates the resources of k8s-ipam, the IPAM of the Nephio project.
 
-A *static* claim specifies its prefix or address, whereas a *dynamic* claim lets the planner choose. k8s-ipam
-ignores unknown fields, but this parser rejects them, because a typo could silently select a different
-address.
+A NetworkInstance is an isolated address space, an IPPrefix declares a prefix in it, and an IPClaim requests
+an address or a prefix. A *static* claim specifies which one, whereas a *dynamic* claim lets the planner
+choose. An *aggregate* is a prefix that mainly contains other prefixes. k8s-ipam ignores unknown fields, but
+this parser rejects them, because a typo could silently select a different address.
 
 Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go.
 """
@@ -278,10 +279,10 @@ def _first_group_labels(top: DocumentFields) -> dict[str, str]:
 
 def _hint(top: DocumentFields) -> Interface | None:
     """
-    Returns the prefix in a document's status, if any.
+    Returns the previous result that a document's status shows, or None if it shows none.
 
-    An invalid value is ignored, because the next status update replaces it. A misspelt field name is an
-    error.
+    An invalid value is ignored, because the next status update replaces it. A misspelt field name raises
+    PlanError.
     """
     raw_status = top.get("status")
     if isinstance(raw_status, Mapping):

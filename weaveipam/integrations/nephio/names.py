@@ -2,8 +2,13 @@
 Defines the names, keys and labels under which the daemons store k8s-ipam resources.
 
 A network instance is stored as a network, a prefix as a pool, and an address as an allocation with a
-cluster-wide key. An *owner* is the identity of a claim (see `values.Owner`). Stored data depends on these
-formats, so they must not change.
+cluster-wide key. Stored data depends on these formats, so they must not change. This module uses the
+following terms:
+
+- An *owner* is the identity of a claim (see `values.Owner`).
+- A *reference* stands for a claim that uses another claim's address instead of having its own.
+- An *expiry timer* is an allocation with a TTL. When the daemon releases it, its claim has expired.
+- A *record* is a reference or an expiry timer. Both are stored as allocations of dummy addresses.
 """
 
 from __future__ import annotations
@@ -42,12 +47,12 @@ EXPIRES = f"{OWN_LABELS}expires"
 REFERS = f"{OWN_LABELS}refers-to"
 """The allocation label that marks a reference to another claim's address, and stores that address."""
 HOST = f"{OWN_LABELS}host"
-"""The pool label that stores the host part with which the prefix was written, as an integer."""
+"""The pool label that stores the host part of a prefix as an integer, such as 1 for 10.0.1.1/24."""
 GATEWAY = f"{OWN_LABELS}gateway"
-"""The pool label that stores the host part of the gateway, if an address claim is the gateway."""
+"""The pool label that stores the gateway's host part, if the gateway was claimed as a separate address."""
 
 _NAMES = IPv6Network("100::/64")
-"""The range that the daemons use for cluster-wide keys."""
+"""The range of dummy addresses with which the daemons keep cluster-wide keys unique."""
 RECORDS = IPv6Network("100:0:0:1::/64")
 """The range for records (references and expiry timers), which are allocations of dummy addresses."""
 OWN_RANGES = RECORDS.supernet()

@@ -1,9 +1,15 @@
 """
 Decides where a k8s-ipam claim can be placed, and whether its current allocation still satisfies it.
 
-A dynamic claim, which does not specify its prefix or address, allocates from its *sources*: the prefixes of a
-suitable kind that match its selector. A claim's *hint* is its previous result, and the *plan* is a snapshot
-of the network instance's prefixes. This module performs no I/O, and reports rejections as PlanError.
+Prefixes are nested, and each has a *kind* that determines what it may contain. For example, an `aggregate`
+can contain a `network`, which contains host addresses. This module uses the following terms:
+
+- The *plan* is a snapshot of all prefixes in one network instance.
+- A *static* claim specifies its prefix or address, and a *dynamic* claim has a label selector instead.
+- The *sources* of a dynamic claim are the prefixes of a suitable kind that match its selector.
+- A claim's *hint* is the result that it got previously.
+
+This module performs no I/O, and reports rejections as PlanError.
 """
 
 from __future__ import annotations
@@ -97,7 +103,8 @@ def sources(plan: InstancePlan, claim: Claim) -> list[PlanPrefix]:
     """
     Returns the prefixes from which a dynamic claim can allocate, in the order in which to try them.
 
-    They all have the same family and kind, so a claim for a full network does not fall back to the aggregate.
+    Only the matching prefixes of the most preferred kind and IP version are returned. So if a network is
+    full, a claim fails instead of getting an address from the aggregate around it.
     """
     fitting = [
         prefix
@@ -123,8 +130,8 @@ def source_kinds(claim: Claim) -> Sequence[PrefixKind]:
         or (requirement.key == NAME_LABEL and requirement.operator is Operator.IN)
         for requirement in claim.selector.requirements
     )
-    # An address from an aggregate has no gateway, and could block the creation of the network that the claim
-    # is waiting for.
+    # Unless the selector explicitly selects by kind or name, a network address must not come from an
+    # aggregate. It would have no gateway, and it could prevent the intended network from being created later.
     if claim.kind is PrefixKind.NETWORK and not may_name_aggregate:
         return (PrefixKind.NETWORK,)
     return ADDRESS_SOURCES[claim.kind]
@@ -134,8 +141,8 @@ def hint_kinds(plan: InstancePlan, claim: Claim) -> Sequence[PrefixKind]:
     """
     Returns the kinds of prefix from which a claim can get its previous address back.
 
-    k8s-ipam also allocates network addresses from aggregates, so a hint with an aggregate's prefix allows
-    that.
+    Unlike `source_kinds`, k8s-ipam also allocates network addresses directly from aggregates. If the hint has
+    the prefix of an aggregate, it may date from k8s-ipam, so aggregates are allowed too.
     """
     hinted = plan.at(claim.hint.network) if claim.hint else None
     return (

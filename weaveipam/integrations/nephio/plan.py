@@ -1,8 +1,9 @@
 """
-Models the prefixes and addresses of a network instance, as the daemons store them.
+Models the prefixes and addresses of a k8s-ipam network instance, as the daemons store them.
 
-An `InstancePlan`, or plan, is an indexed snapshot of one instance's prefixes. It does not contain addresses,
-which are fetched from the daemons on demand. This module performs no I/O.
+A network instance is an isolated address space with nested prefixes. An `InstancePlan`, or *plan*, is an
+indexed snapshot of those prefixes. It does not contain addresses, which are fetched from the daemons on
+demand. The *owner* of a prefix or an address is the claim that requested it. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ Ip: TypeAlias = IPv4Address | IPv6Address
 SELECTORS_MAX = 1024
 """The most selectors for which a plan caches the matching prefixes."""
 CARRIED_MAX = 16
-"""The most entries of each cache (selector matches and gaps) that `InstancePlan.changed` carries over."""
+"""The most entries of each cache that `InstancePlan.changed` copies to the new plan."""
 
 
 @dataclass(frozen=True)
@@ -47,10 +48,10 @@ class PlanPrefix:
     @property
     def own_address(self) -> Ip | None:
         """
-        The address that a network prefix reserves for itself, if any.
+        The address that a network prefix reserves for itself, or None.
 
-        This is the host part with which the prefix was written. A prefix that has none, but has the gateway
-        label, reserves its first usable address.
+        For a prefix that was written as 10.0.1.1/24, this is 10.0.1.1. A prefix that was written without host
+        bits reserves its first usable address, but only if it has the gateway label.
         """
         if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link
             return None
@@ -83,7 +84,12 @@ class PlanPrefix:
 
 @dataclass(frozen=True)
 class Address:
-    """An allocation in an instance: a claim's address, a reference to one, or another client's allocation."""
+    """
+    An allocated address in a network instance.
+
+    It is a claim's own address, a reference to another claim's address, or an allocation that a client of the
+    daemon has made without the planner.
+    """
 
     key: str
     node: str

@@ -1,10 +1,13 @@
 """
-The planner, which serves k8s-ipam claims for the gRPC server, the controller and `weaveipam fill`.
+The planner, which executes k8s-ipam claims for the gRPC server, the controller and `weaveipam fill`.
 
-Each claim is identified by its `Owner`, which has at most one prefix or address in a network instance. The
-planner keeps no state of its own, and takes no cluster-wide lock. Instead, each operation reads the
-instance's current prefixes (its plan), and starts over if the daemon rejects a change because another planner
-got there first.
+In k8s-ipam, a *claim* requests an address or a prefix from a *network instance*, which is an isolated address
+space with top-level prefixes called *aggregates*. Each claim is identified by its `Owner`, which has at most
+one prefix or address in an instance. The result of a claim is a `Holding`.
+
+The planner keeps no state of its own, and takes no cluster-wide lock. Instead, each operation reads a
+snapshot of the instance's prefixes (its *plan*), and starts over if the daemon rejects a change because
+another planner has made a conflicting one.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ T = TypeVar("T")
 TRIES = 12
 """The most attempts at an operation that keeps losing races with other planners."""
 PAUSE_S = 0.05
-"""The backoff unit in seconds. A retry waits for a random time of up to this, times the attempts so far."""
+"""The unit of the backoff, in seconds. After N attempts, the pause is a random time of up to N units."""
 _RACES = frozenset(
     {Refusal.CONFLICT, Refusal.IN_USE, Refusal.NO_SUCH_POOL, Refusal.NOT_FOUND, Refusal.INVALID}
 )
@@ -148,10 +151,11 @@ class Planner:
 
     async def stale(self, holdings: Iterable[Holding]) -> list[Holding]:
         """
-        Returns the earlier results that are lost or whose parent has changed, and must be claimed again.
+        Returns those of the given results that are out of date, so that their claims must be repeated.
 
-        This lists all claims in the affected instances, so call it only when `revision` has changed, and
-        after `expire`.
+        A result is out of date if its allocation no longer exists, or if an enclosing prefix has changed.
+        This method lists all claims in the affected instances, so call it only when `revision` has changed,
+        and after `expire`.
         """
         earlier = list(holdings)
         current: set[Holding] = set()
@@ -231,8 +235,8 @@ class Planner:
     async def _claim(self, claim: Claim, ttl_s: int | None, *, is_known: bool) -> Holding:
         store = self._store
         plan = await store.plan(claim.instance)
-        # An uncertain lookup is safe: if an unreachable daemon has the key, the local daemon refuses to
-        # allocate it again.
+        # For a new claim, it is safe to continue even if an unreachable daemon may have its key, because the
+        # local daemon would then refuse to allocate that key again.
         held = await self._find_held(plan, claim.owner, must_be_complete=is_known)
         labels = names.stored_labels(claim.labels) | names.owner_labels(claim.owner)
         if ttl_s is not None and (held is None or names.EXPIRES in held.labels):

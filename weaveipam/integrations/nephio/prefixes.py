@@ -1,8 +1,9 @@
 """
-Creates, updates and deletes the prefixes of k8s-ipam claims, on behalf of the planner.
+Creates, updates and deletes the prefixes that k8s-ipam claims request.
 
-Each prefix is stored as a pool. The parameter `plan` is always a snapshot of the network instance's prefixes,
-and `held` is the prefix that a claim currently has.
+Each prefix is stored as a pool. A *static* claim specifies its prefix, whereas a *dynamic* claim specifies
+only a length, and a selector for the parent prefixes to take it from. In all functions, `plan` is a snapshot
+of the network instance's prefixes, and `held` is the prefix that the claim has now.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def desired_prefix(
 
 
 async def update(store: PlanStore, plan: InstancePlan, held: PlanPrefix, new: PlanPrefix) -> None:
-    """Changes a prefix's labels and its own reserved address, without affecting its contents."""
+    """Changes a prefix's labels and `own_address`. The prefixes and addresses inside it are not affected."""
     own = new.own_address
     if own is not None and own != held.own_address and (user := await store.user(plan.instance, own)):
         detail = f"The {user} is in use. Delete that claim, or write the prefix with another host part."
@@ -93,7 +94,8 @@ async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: Pl
     moved = [address for address in found if plan.around(address.ip)[:1] == outer]
     placement.check_addresses_inside(new, moved)
     # The daemons can create a pool only where no address is allocated. So release the existing addresses, and
-    # allocate them again afterwards. The cooldown protects them in between.
+    # allocate them again afterwards. In between, the cooldown of released addresses keeps other clients from
+    # getting them.
     parents = outer
     try:
         await store.release(plan.instance, moved)
@@ -119,7 +121,8 @@ async def delete(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None
     can_be_selected = any(names.STATIC in address.labels for address in inside) or any(
         prefix.own_gateway for prefix in nested
     )
-    # References to the deleted addresses must go too, so the list has to be complete if any can exist.
+    # Other claims can hold references to static addresses and gateways, and those references must be deleted
+    # too. So if the prefix contains such an address, an incomplete list of references is not good enough.
     if records.unanswered and can_be_selected:
         records = await store.claims(plan.instance)
         records.complete()

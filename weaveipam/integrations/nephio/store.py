@@ -1,10 +1,13 @@
 """
-The planner's storage layer, which maps instances, prefixes and addresses to daemon requests.
+The planner's storage layer, which maps k8s-ipam's instances, prefixes and addresses to daemon requests.
 
-A network instance is stored as a network, a prefix as a pool, and an address as a durable allocation. Pools
-are cached as one *plan* (a snapshot of the prefixes) per instance, and refreshed incrementally. Allocations
-are spread over the daemons and are listed on demand, so a list can be incomplete while a daemon is
-unreachable.
+A network instance is stored as a network, a prefix as a pool, and an address as a durable allocation. `names`
+defines the formats, including those of *references* (claims that use another claim's address) and expiry
+timers.
+
+Every daemon knows all pools, so the store caches them as one *plan* (a snapshot of the prefixes) per
+instance, and refreshes the cache incrementally. Allocations are spread over the daemons and are listed on
+demand, so a list can be incomplete while a daemon is unreachable.
 """
 
 from __future__ import annotations
@@ -56,7 +59,9 @@ class _KnownPool(NamedTuple):
     """Whether a planner created the pool."""
     prefix: PlanPrefix | None
     instance: InstanceName | None
-    """The instance that this pool marks as fully created, if any."""
+    """
+    The instance whose name is in this pool's labels. Only the last of an instance's internal pools has it.
+    """
 
 
 class PlanStore:
@@ -83,9 +88,10 @@ class PlanStore:
 
     async def revision(self) -> str:
         """
-        Returns a hash that changes with every consensus decision.
+        Returns a hash that changes with every consensus decision, and therefore with every pool change.
 
-        It includes the electors, so that it also changes if the cluster is replaced by a new one.
+        The hash also covers the electors (voting members), so that it changes if the cluster is replaced by a
+        new one with the same number of decisions.
         """
         status = await self._daemon.decisions()
         return names.digest(status["decisions"], status["electors"])
@@ -153,7 +159,7 @@ class PlanStore:
         raise PlanError(Reason.NO_INSTANCE, detail)
 
     async def open(self, instance: InstanceName) -> None:
-        """Creates an instance's network and internal pools. The last pool marks it as fully created."""
+        """Creates an instance's network and internal pools. The instance exists once the last pool does."""
         network = names.network_of(instance)
         if foreign := self._foreign_pool(network):
             raise PlanError(
@@ -278,7 +284,8 @@ class PlanStore:
         pools, kind = [names.records_pool_of(instance)], None
         if parents:
             pools = [parent.pool for parent in parents]
-            # The daemon allocates from an aggregate only loopback addresses, which have no subnet.
+            # The daemon accepts a request to an aggregate only for the kind `loopback`, which means an
+            # address without a subnet.
             kind = PrefixKind.LOOPBACK if parents[0].kind is PrefixKind.AGGREGATE else parents[0].kind
         network = names.network_of(instance)
         common: dict[str, Any] = {"pool": pools, "kind": kind, "network": network, "labels": labels}

@@ -58,7 +58,9 @@ def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
     if pool["disabled"]:
         return False
     node_block = _block_size_setting("per_node", source, pool)
-    if node_block is not None:  # a new node needs a whole block, however empty the other nodes' blocks are
+    # Each new node needs a whole `per_node` block, so only addresses outside the existing nodes' blocks
+    # count.
+    if node_block is not None:
         assigned = ranges_in((text for texts in (pool["blocks"] or {}).values() for text in texts), family)
         spare = subtract(ranges_in(pool["ranges"], family), assigned)
         return sum(piece.size for piece in spare) < max(source.low, node_block)

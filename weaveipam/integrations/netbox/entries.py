@@ -1,9 +1,10 @@
 """
-Derives from the cluster's allocations the records that the mirror should keep in NetBox.
+Computes the NetBox records that represent the cluster's allocations, which `mirror` then writes.
 
 Each allocated address becomes an IP address record, and each allocated block a prefix record. A record's
-description starts with the cluster's *mark* (see `marks`), and identifies the address's *user*: a pod, a
-Service, a sticky name or an allocation key.
+description starts with the cluster's *mark*, a tag such as `[weaveipam:prod]` (see `marks`). The rest
+identifies the address's *user*: a pod, a Service, an allocation key, or a sticky name (a name whose addresses
+outlive its pods).
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
 FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
-"""For each kind of record, the field that holds its address. The field's filter has the same name."""
+"""Maps the API path of each kind of record to its address field, which is also the name of a query filter."""
 _DUMMY_ADDRESSES = ip_network("100::/63")
-"""The range of the internal pools for names and shares, whose dummy addresses belong to no host."""
+"""The range of weaveipam's internal bookkeeping allocations, whose dummy addresses belong to no host."""
 _USER = re.compile(r"\S+ (?:(?P<key>.+) on \S+(?: as (?P<name>.+)|.*)|(?P<whole>Services? .+|.+…))")
 """Parses a description that consists of a mark and the result of `_user_of`."""
 
 
 class RecordPlace(NamedTuple):
-    """The identity of a NetBox record: its kind (API path), VRF and address. It should be unique."""
+    """The kind (API path), VRF and address of a NetBox record. Each such location should have one record."""
 
     path: str
     vrf: str
@@ -39,13 +40,13 @@ class RecordPlace(NamedTuple):
 
     @classmethod
     def of(cls, path: str, vrf: str, cidr: str) -> Self:
-        """Returns the normalized place for an address or prefix in CIDR notation."""
+        """Returns the location of an address or a prefix that is written in CIDR notation."""
         parsed = ip_interface(cidr)
         return cls(path, vrf, str(parsed.ip if path == ADDRESSES else parsed))
 
     @classmethod
     def of_record(cls, path: str, record: Record) -> Self:
-        """Returns the place of a NetBox record."""
+        """Returns the location of a NetBox record."""
         return cls.of(path, vrf_of(record), record[FIELDS[path]])
 
 
@@ -62,9 +63,10 @@ class RecordContent(NamedTuple):
 
     def is_for_user_of(self, wanted: RecordContent) -> bool:
         """
-        Returns True unless this record's description identifies a different user than `wanted` does.
+        Returns whether this record describes the same user as the desired record `wanted`.
 
-        A key, pod or sticky name counts as the same user on any node.
+        A key, pod or sticky name counts as the same user even if it has moved to another node. So does a
+        description that a person has extended, or has edited so that it identifies no user.
         """
         users = _users_in(self.description)
         is_extended = f"{self.description} ".startswith(f"{wanted.description} ")

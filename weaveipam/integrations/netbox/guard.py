@@ -1,10 +1,16 @@
 """
-Prevents NetBox and a pool from allocating the same address in a block that the pool took from NetBox.
+Prevents NetBox and a pool from allocating the same address.
 
-A *block* is a child prefix of the NetBox prefix from which the pool grows (its *source*). In each round, the
-guard surveys the pool's blocks in NetBox. It reserves in the pool any address that another NetBox client has
-recorded (a *foreign* address), restores the records that stop NetBox from offering the pool's addresses, and
-reports the addresses that both sides have already allocated.
+A pool can grow by taking *blocks*, which are child prefixes of a prefix in NetBox (see `source`). NetBox
+remains open to other clients, which could still assign an address inside such a block. So the guard
+periodically compares the pool with NetBox, and does three things:
+
+- It reserves in the pool every *foreign* address, which is one that another client has recorded in NetBox.
+- It recreates missing records that stop NetBox from offering the pool's addresses (see `protection`).
+- It reports *conflicts*: foreign addresses that the pool has already allocated.
+
+Records of this cluster are recognized by a *mark*, a tag in their description. Records that the *mirror* has
+written are copies of the cluster's own allocations (see `mirror`), so they do not count as foreign.
 """
 
 from __future__ import annotations
@@ -26,7 +32,7 @@ from weaveipam.integrations.netbox.source import CONSENSUS_WAIT_S, BlockSupplier
 
 
 class Survey(NamedTuple):
-    """A snapshot of a pool's blocks in NetBox, compared with the pool."""
+    """The result of comparing a pool with its blocks in NetBox."""
 
     vrf: str
     unknown: Sequence[Range]
@@ -58,7 +64,8 @@ class Guard:
         """
         Reads the pool's blocks from NetBox, and compares them with the pool.
 
-        `kept` lists the mirror's records that cannot be deleted, and that therefore count as foreign.
+        `kept` lists the mirror's records of released addresses that cannot be deleted, because a NetBox user
+        has assigned them to an interface. These addresses count as foreign.
         """
         vrf = self._config.vrf_of(pool["network"])
         prefixes = await self._netbox.records(
@@ -73,7 +80,8 @@ class Guard:
         if not in_blocks:
             return Survey(vrf, unknown, Exposure(), (), ())
         reserved = self._parse(pool["reserved"])
-        # A reserved gateway can be allocated, in which case the mirror is responsible for its record.
+        # Gateways need a record in NetBox. A gateway that the pool has reserved is left out, because a client
+        # can allocate it, and the mirror then writes its record.
         gateways = subtract(
             _intersect(self._parse(pool["gateways"]), [range_of(self.source.prefix)]), reserved
         )
@@ -115,7 +123,7 @@ class Guard:
         return await self._supplier.protection.protect(survey.vrf, survey.exposure)
 
     async def taken(self, survey: Survey) -> list[Discrepancy]:
-        """Reports each foreign address that the pool has allocated. Unreachable members are skipped."""
+        """Returns the foreign addresses that the pool has allocated. Unreachable members are skipped."""
         if not survey.foreign:
             return []
         found = []
@@ -127,7 +135,7 @@ class Guard:
         return found
 
     def unknown_blocks(self, survey: Survey) -> list[Discrepancy]:
-        """Reports the pool's ranges that have no block in NetBox, which may assign them to other clients."""
+        """Returns the pool's ranges that have no block in NetBox, which could give them to other clients."""
         why = f"pool {self.source.pool} has it, but NetBox has no such block of this pool"
         return [
             Discrepancy("unknown-block", self._format(piece), survey.vrf, why) for piece in survey.unknown

@@ -1,9 +1,10 @@
 """
-Finds the addresses in a block that exist in NetBox, but that the API token is not allowed to view.
+Finds the addresses in a prefix that have a record in NetBox, but that the API token may not view.
 
-List endpoints obey the constraints on the token's permissions. `available-ips` does not, and omits every
-address that has a record. So an address that is neither listed nor available must be hidden. `available-ips`
-is not paginated, so this method covers only the beginning of a large block.
+Before a pool takes a prefix (a *block*) from NetBox, it must know all addresses that are in use there.
+NetBox's list endpoints return only the records that the token may view, whereas `available-ips` omits every
+address that has a record, regardless of permissions. So an address that is neither listed nor available must
+be hidden. `available-ips` is not paginated, so this method covers only the beginning of a large block.
 """
 
 from __future__ import annotations
@@ -36,13 +37,14 @@ async def find_hidden(netbox: NetBox, block: Record, parent: Record, visible: Se
         visible: The addresses and ranges that the token can view, sorted and disjoint.
     """
     free = await _available(netbox, block, PAGE)
-    if not free and block.get("mark_utilized"):  # older releases then report no available addresses
+    if not free and block.get("mark_utilized"):  # older NetBox releases list nothing for such a prefix
         return Hidden((), is_complete=False)
     hidden = subtract(_usable(block), union([*visible, *(Range(address, address + 1) for address in free)]))
     if not free or not hidden or hidden[-1].start < free[-1]:
         return Hidden(hidden, is_complete=True)
-    # The list stops before the end of the block, either because the rest is hidden or because of
-    # MAX_PAGE_SIZE. If the parent prefix returns a longer list, the page size was not the cause.
+    # The available addresses stop before the end of the block. Either the remaining addresses are hidden, or
+    # NetBox has truncated the list at its MAX_PAGE_SIZE. If NetBox returns a longer list for the parent
+    # prefix, the block's list was not truncated.
     if len(free) < PAGE and len(await _available(netbox, parent, len(free) + 1)) > len(free):
         return Hidden(hidden, is_complete=True)
     return Hidden(tuple(piece for piece in hidden if piece.start < free[-1]), is_complete=False)

@@ -1,13 +1,13 @@
 """
 The main loop of `weaveipam netbox sync`, which keeps NetBox and the cluster in sync.
 
-The process has three parts, each of which runs in periodic rounds:
+The process has three *parts*, each of which runs periodically. One run of a part is called a *round*.
 
-- `source` takes blocks from NetBox prefixes for pools that are low on addresses.
+- `source` grows pools that are low on addresses, by taking child prefixes (*blocks*) from a NetBox prefix.
 - `guard` prevents NetBox and a pool from allocating the same address in those blocks.
-- `mirror` writes the cluster's allocations to NetBox.
+- `mirror` writes the cluster's allocations to NetBox. Its *backlog* is the records that it has yet to write.
 
-Their problems are logged, and sent to the local daemon for `weaveipam check`.
+Problems are logged, and sent to the local daemon so that `weaveipam check` can show them.
 """
 
 from __future__ import annotations
@@ -38,14 +38,16 @@ PAUSE_S_MAX = 60.0
 BLOCKS_MAX = 16
 """The most blocks that one source takes in a round."""
 IDLE_RATIO = 10
-"""The mirror and the guard pause for at least this multiple of the time that they spent on listing."""
+"""Limits the load of the mirror and the guard: each pauses this many times as long as its listing took."""
 REPORT_INTERVAL_S = 10.0
 """The most seconds between reports to the daemon, which loses the last report when it restarts."""
 REPORT_TTL_S = 60
 """Seconds for which `weaveipam check` still lists the problems after the process has stopped."""
 ONCE_REPORT_TTL_S = 600
 """
-The lifetime of the report from `sync --once`, in seconds. It is longer, as a timer may rerun the command.
+Seconds for which `weaveipam check` lists the problems that `sync --once` has found.
+
+This is longer than `REPORT_TTL_S`, so that the report lasts until a timer runs the command again.
 """
 
 
@@ -71,7 +73,11 @@ class Synchronizer:
         self.reserved: list[str] = []
         """The addresses of other NetBox clients that were reserved in pools during the last round."""
         self.advice: list[str] = []
-        """The reasons why NetBox still offers some pool addresses. They do not stop sources or the mirror."""
+        """
+        Warnings about pool addresses that NetBox still offers to other clients, each with a remedy.
+
+        They do not count as problems of a round, because the sources and the mirror work regardless.
+        """
         self._unknown_blocks: list[Discrepancy] = []
         self._problems: dict[str, list[Problem]] = {"source": [], "mirror": [], "guard": []}
 
@@ -130,7 +136,7 @@ class Synchronizer:
             await self._publish(REPORT_TTL_S)
 
     async def _publish(self, ttl_s: int) -> None:
-        """Sends the daemon the problems that no round will fix. A backlog is normal, and is not reported."""
+        """Sends the current problems to the daemon. The mirror's backlog is normal, so it is not included."""
         problems = [problem for found in self._problems.values() for problem in found]
         problems += (Problem("unprotected", why) for why in self.advice)
         problems += (Problem(each.kind, f"{each.address}: {each.detail}") for each in self._unknown_blocks)
@@ -177,7 +183,7 @@ class Synchronizer:
     async def _run_sources(self) -> list[Problem]:
         """Runs the sources in the configured order, so a pool uses a second prefix once the first is full."""
         problems: list[Problem] = []
-        # The error for each pool and IP version whose last source is full.
+        # Maps a pool and IP version to an error message if the last prefix that was tried for them is full.
         full: dict[tuple[str, int], str] = {}
         pools = await read_pools(self._daemon)
         for supplier in self._suppliers:

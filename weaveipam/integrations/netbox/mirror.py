@@ -1,10 +1,15 @@
 """
 Mirrors the cluster's allocations to NetBox, as IP address and prefix records.
 
-The mirror has no queue. Each round compares the allocations with a cached copy of the NetBox records that
-have this cluster's *mark*, a tag in their description (see `marks`). The differences are the *backlog*, so a
-round without changes writes nothing to NetBox. Records are compared by *place*, which is their kind, VRF and
-address.
+The mirror has no queue. Each round compares the allocations with a cached copy of this cluster's records in
+NetBox, and writes only the differences. This module uses the following terms:
+
+- The cluster's *mark* is a tag in the description that identifies its records (see `marks`).
+- A *location* is a kind of record, a VRF and an address. Records are compared location by location.
+- The *backlog* consists of the locations whose records still have to be written.
+- A location is *blocked* if NetBox has rejected its record, or if another record there must not be changed.
+- NetBox rejects new addresses inside an IP range that is marked as *populated*. Such records are *staged*:
+  they are created with a temporary address, and then updated (see `staging`).
 """
 
 from __future__ import annotations
@@ -51,21 +56,21 @@ class Mirror:
         self._mark = Mark.of(cluster)
         self._block_mark = Mark.of(cluster, "block")
         self._wanted: dict[RecordPlace, RecordContent] = {}
-        """The desired record at each place, according to the allocations."""
+        """The desired record at each location, according to the allocations."""
         self._stored: dict[RecordPlace, dict[int, RecordContent]] = {}
-        """The cached records that have this cluster's mark, by place and then by record ID."""
+        """The cached records that have this cluster's mark, by location and then by record ID."""
         self._stored_until = 0.0
         """The monotonic time at which `_stored` must be reloaded from NetBox."""
         self._blocked: dict[RecordPlace, Discrepancy] = {}
-        """The places that cannot be written, with the reason. They are retried after the next full reload."""
+        """The blocked locations, each with the reason. They are retried after the next full reload."""
         self._staging_problem = ""
         """The reason why records cannot be created inside populated ranges. It is cleared with `_blocked`."""
         self._interrupted: set[RecordPlace] = set()
-        """The places that `write` has attempted since it last ran to completion."""
+        """The locations that `write` has attempted since it last ran to completion."""
         self._ids: dict[tuple[str, str], int] = {}
         """The cached IDs of VRFs and tenants, by API path and name."""
         self.hold = ""
-        """The reason why deletions are on hold, or empty if the list of allocations is complete."""
+        """Why no records may be deleted at present, or empty if the list of allocations is complete."""
         self.unknown_pools: list[str] = []
         """The configured names of pools to mirror that do not exist."""
         self.written = dict.fromkeys(("created", "changed", "deleted"), 0)
@@ -84,7 +89,8 @@ class Mirror:
         }
         self._wanted, self.hold = wanted, hold or "the owners of addresses are not known yet"
         if not hold:
-            # A daemon that has just started may not know all members, but its ring has their addresses.
+            # A daemon that has just started may not know all members yet, and so does not query them. Their
+            # addresses still count as unreachable, which shows that the list is incomplete.
             counts = await self._daemon.usage()
             if not any(count.unreachable for count in counts if names & {"*", count.name}):
                 self.hold = ""
@@ -103,7 +109,7 @@ class Mirror:
         self._stored_until = time.monotonic() + self._config.verify_interval
 
     def backlog(self) -> list[RecordPlace]:
-        """Returns the places whose records are out of date and are not blocked."""
+        """Returns the locations whose records are out of date and are not blocked."""
         return [place for place in self._differing() if place not in self._blocked]
 
     def blocked(self) -> list[Discrepancy]:
@@ -117,7 +123,7 @@ class Mirror:
         return [self._blocked.get(place) or self._difference(place) for place in sorted(self._differing())]
 
     async def write(self) -> None:
-        """Writes the backlog to NetBox. Places from an interrupted earlier attempt are written last."""
+        """Writes the backlog to NetBox. Locations at which an earlier attempt was interrupted come last."""
         backlog = self._writable()
         first = [place for place in backlog if place not in self._interrupted]
         last = [place for place in backlog if place in self._interrupted]
@@ -134,7 +140,11 @@ class Mirror:
         return [place for place in self.backlog() if place in self._wanted or not self.hold]
 
     def _current_id(self, place: RecordPlace) -> int | None:
-        """Returns the ID of the record for a place's current user, or None. All other records are stale."""
+        """
+        Returns the ID of the record that describes the address's current user, or None if there is none.
+
+        All other records of this cluster at the location are stale.
+        """
         wanted, stored = self._wanted.get(place), self._stored.get(place, {})
         return min((key for key in stored if wanted and stored[key].is_for_user_of(wanted)), default=None)
 
@@ -155,7 +165,11 @@ class Mirror:
         return Discrepancy(kind, place.address, place.vrf, detail)
 
     async def _reread(self, batch: Sequence[RecordPlace]) -> dict[int, Record]:
-        """Rereads the records at these places, updates the cache and `_blocked`, and returns them by ID."""
+        """
+        Rereads the records at these locations, and returns them by ID.
+
+        This also updates the cache and `_blocked`.
+        """
         path = batch[0].path
         records = await self._netbox.records(
             path,
@@ -204,8 +218,9 @@ class Mirror:
             if allowed := [item for item in items if item[0] not in self._blocked]:
                 await (self._create(allowed) if method == "POST" else self._send(method, allowed))
         refused = [self._blocked[place] for place in batch if place in self._blocked]
-        # If a whole batch was rejected, the next one will probably fail too, so end the round. `unrecorded`
-        # addresses do not count, because they cause no further requests.
+        # If a whole batch was rejected, the next one will probably fail too, so end the round. Records that
+        # could not be staged (`unrecorded`) do not count, because staging is not attempted again until the
+        # next reload.
         if sum(difference.kind != "unrecorded" for difference in refused) == BATCH:
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
 
@@ -287,7 +302,7 @@ class Mirror:
 
 
 def _batches(places: Iterable[RecordPlace]) -> Iterator[list[RecordPlace]]:
-    """Groups places by kind and VRF, and yields them in batches of up to `BATCH`."""
+    """Groups locations by kind and VRF, and yields them in batches of up to `BATCH`."""
     groups: dict[tuple[str, str], list[RecordPlace]] = {}
     for place in places:
         groups.setdefault((place.path, place.vrf), []).append(place)

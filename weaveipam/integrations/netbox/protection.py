@@ -1,9 +1,12 @@
 """
 Writes the IP ranges and gateway records that stop NetBox from offering a pool's addresses.
 
-When NetBox lists available addresses, it ignores child prefixes, but skips IP ranges that are marked as
-populated. weaveipam sets `mark_populated` in the request that creates a range, and never clears it, so a
-crash cannot leave a block unprotected. Releases before NetBox 4.3 lack that field, and skip all IP ranges.
+A pool grows by taking child prefixes (*blocks*) from a NetBox prefix. Creating a block is not enough to keep
+other clients out, because NetBox ignores child prefixes when it lists available addresses. It does skip IP
+ranges that are marked as *populated*, so each block is *protected* by covering it with such a range.
+
+weaveipam sets `mark_populated` in the request that creates a range, and never clears it, so a crash cannot
+leave a block unprotected. Releases before NetBox 4.3 lack that field, and skip all IP ranges.
 """
 
 from __future__ import annotations
@@ -35,9 +38,10 @@ RANGE_SIZE_MAX = 2**31 - 1
 """The size of the largest IP range, because NetBox stores the size in a signed 32-bit column."""
 _HIDDEN_NOTE = "In use, but hidden from the token of weaveipam: "
 """
-The start of the line in a range's comments that lists addresses which the token cannot view.
+The start of a line in an IP range's comments, which lists the addresses that the token may not view.
 
-They have to be saved, because hidden addresses cannot be detected once the range is populated.
+These hidden addresses (see `hidden`) have to be saved, because they cannot be detected once the range is
+populated.
 """
 
 
@@ -83,9 +87,10 @@ class Protection:
         """
         self._unseen: set[Range] = set()
         """
-        The gateways whose newly created record the token has not seen yet.
+        The gateways whose record was created, but has not appeared in a listing yet.
 
-        They are not created again, because a VRF may accept any number of duplicates.
+        The token may be unable to view the record. It is not created again, because a VRF that allows
+        duplicates would get one more in every round.
         """
 
     def find_exposure(
@@ -127,10 +132,10 @@ class Protection:
 
     async def protect(self, vrf: str, exposure: Exposure, hidden: Sequence[Range] = ()) -> list[str]:
         """
-        Writes the missing records, and returns advice for those that NetBox rejects.
+        Writes the missing records, and returns a message with a remedy for each one that NetBox rejects.
 
-        A rejected record is retried after `verify_interval`. `hidden` is saved for `noted_hidden`, and must
-        be sorted and disjoint.
+        A rejected record is retried after `verify_interval`. `hidden` lists the addresses that the token may
+        not view, sorted and disjoint. They are saved in the comments of the IP ranges.
         """
         # Gateways come first, because NetBox does not create addresses inside a populated range.
         work: dict[tuple[str, Range], Callable[[], Awaitable[None]]] = {
@@ -155,12 +160,13 @@ class Protection:
 
     async def wait_for_writers(self) -> None:
         """
-        Waits until NetBox has committed any addresses that it validated before a range became populated.
+        Waits for other clients' requests that were already in progress when a range became populated.
 
-        NetBox's API creates addresses under a single lock, which writing a range does not take. An empty bulk
-        request acquires that lock without creating anything.
+        Such a request can still create an address inside the range. NetBox's API creates all addresses under
+        a single lock, which writing a range does not take. An empty bulk request waits for that lock, and
+        creates nothing.
         """
-        with suppress(RejectedError):  # without the permission, the guard finds those addresses later
+        with suppress(RejectedError):  # the guard finds such addresses later
             await self._netbox.request("POST", ADDRESSES, body=[])
 
     async def _create_gateway(self, vrf: str, gateway: Range) -> None:

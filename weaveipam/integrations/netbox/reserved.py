@@ -1,12 +1,14 @@
 """
 Allocates Service addresses from a NetBox tenant, using the same scheme as PureLB.
 
-The tenant's addresses with the status `reserved` are free, and those with the status `active` are in use. An
-address that this cluster activates gets the cluster's mark in its description. It also gets a JSON *note* at
-the end of its comments, which lists its Services and the description to restore when it is released.
+An operator creates the tenant's addresses in advance with the status `reserved`, which here means free. To
+allocate an address, this module changes its status to `active`, and starts its description with the cluster's
+*mark*, a tag that identifies the cluster. It also appends a JSON *note* to the record's comments, which lists
+the Services that use the address, and the description to restore when it is released.
 
 An address can have several records, for example in two VRFs. It is free only if all of them are free. Every
-cluster updates the oldest record, so that competing conditional updates conflict on the same record.
+cluster updates the oldest of these records, so if two clusters compete for the address, one of their
+conditional updates fails.
 """
 
 from __future__ import annotations
@@ -105,9 +107,11 @@ class ReservedAddresses(ExternalIpam):
 
     async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
         """
-        Allocates all requested addresses or none, and returns them in request order.
+        Allocates the requested addresses, and returns them in request order.
 
-        A request for an address family gets the lowest free address.
+        A request for an address family gets the lowest free address. If one address cannot be allocated, the
+        others that this call has allocated are released again. They stay allocated to the Service if NetBox
+        is unavailable, or if that release fails too.
         """
         choices: Sequence[str | Family] = [_normalize(text) for text in wanted.addresses] or wanted.families
         async with self._lock:
@@ -120,7 +124,7 @@ class ReservedAddresses(ExternalIpam):
                     kept = next((host for host in held if choice in {host, _family(host)}), None)
                     allocated.append(kept or await self._take(choice, wanted))
             except ManagerUnavailableError:
-                raise  # the next attempt finds the addresses by their notes
+                raise  # a retry finds and reuses the addresses that were allocated
             except ManagerError:
                 for host in set(allocated) - set(held):
                     with contextlib.suppress(ManagerError):  # on failure, `holders` still lists the address
@@ -132,7 +136,8 @@ class ReservedAddresses(ExternalIpam):
         """
         Sets one address of a Service, or all of them if `address` is None, back to `reserved`.
 
-        An explicitly given address may also be one that PureLB activated.
+        If `address` is given, it is freed even if it has no mark, because PureLB may have allocated it before
+        the migration to weaveipam.
         """
         async with self._lock:
             if address is not None:
@@ -223,7 +228,11 @@ class ReservedAddresses(ExternalIpam):
         return ""
 
     async def _release(self, service: str, host: str, *, unmarked: bool) -> None:
-        """Removes a Service from an address. With `unmarked`, PureLB's own addresses can be freed too."""
+        """
+        Removes a Service from an address, and frees the address if no other Service uses it.
+
+        With `unmarked`, an address without any cluster's mark is freed too, as PureLB may have allocated it.
+        """
         for _ in range(ATTEMPTS):
             active = [record for record in await self._records_at(host) if _status(record) == "active"]
             in_vrf = list(filter(self._is_in_vrf, active))
@@ -267,7 +276,12 @@ class ReservedAddresses(ExternalIpam):
 
     @staticmethod
     def _original_description(record: Record) -> str:
-        """Returns a record's original description. A mark remains if a user has reset only the status."""
+        """
+        Returns the description that a record had before any cluster allocated it.
+
+        A free record can still have a mark and a note, if a user has freed it by changing only its status. In
+        that case, the original description is in the note.
+        """
         return _parse_note(record).description if has_any_mark(record) else str(record["description"])
 
     async def _records_of(self, service: str) -> list[Record]:

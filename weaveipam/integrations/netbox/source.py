@@ -1,13 +1,16 @@
 """
-Grows a pool by taking blocks from a NetBox prefix. The pairing of a pool and a prefix is called a source.
+Grows a pool by taking blocks from a NetBox prefix. The pairing of a pool and a prefix is called a *source*.
 
-A block is a child prefix, which gets this cluster's mark (a tag in its description) in the request that
-creates it. Any marked block that is missing from the pools is added before another block is taken, so a crash
-between the two steps neither loses a block nor takes two.
+A *block* is a child prefix, such as a /26 of a /16. It is added to the pool in four steps:
 
-A block is first *protected*, so that NetBox stops offering its addresses (see `protection`). It is then
-searched for addresses that other clients have recorded, and only then added to the pool. Unless NetBox
-rejects the protection, NetBox and the pool therefore never both consider an address free.
+1. Create the block in NetBox, with this cluster's *mark* (a tag in the description).
+2. *Protect* the block, so that NetBox stops offering its addresses to other clients (see `protection`).
+3. Search the block for addresses that other clients have already recorded, called *foreign* addresses.
+4. Add the block to the pool's ranges, excluding the foreign addresses.
+
+Unless NetBox rejects the protection, NetBox and the pool therefore never both consider an address free. A
+marked block that is missing from the pools is added before another block is taken, so a crash between the
+steps neither loses a block nor takes two.
 """
 
 from __future__ import annotations
@@ -91,14 +94,18 @@ class BlockSupplier:
         self.protection = Protection(source, config, netbox, self._mark)
         self._description = self._mark.describe(f"pool {source.pool}")
         self._settled: list[str] | None = None
-        """The pool's ranges at the last check that found no missing block, or None if a check is needed."""
+        """
+        The pool's ranges when a check last found no missing block, or None if a check is needed.
+
+        The check is skipped while the ranges stay the same, until the monotonic time `_settled_until`.
+        """
         self._settled_until = 0.0
         self._unconfirmed_block: Record | None = None
         """The most recently taken block, until a listing confirms that the token can view it."""
 
     async def step(self, pools: PoolSnapshot) -> list[str] | None:
         """
-        Adds any of the pool's blocks that it is missing, or else takes a new block if the pool is low.
+        Adds the blocks that the pool lacks, or else takes a new block if free addresses are running low.
 
         Returns:
             The added ranges, or None if there was nothing to do. Unless the result is None, call this method
@@ -240,6 +247,8 @@ class BlockSupplier:
         hidden = union(
             [*detected, *(piece for record in own_ranges for piece in noted_hidden(record, self._family))]
         )
+        # Addresses are foreign too, except for the mirror's copies of our allocations, and our gateway
+        # record.
         others += (
             record
             for record in addresses

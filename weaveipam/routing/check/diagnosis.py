@@ -1,8 +1,10 @@
 """
-Diagnoses from the facts about a host why pods lose packets, and suggests a command that fixes the problem.
+Diagnoses why pods lose packets, and suggests a command that fixes each problem.
 
-`weaveipam.routing.check.facts` collects the facts, and this module performs no I/O. A healthy host must
-produce no findings, so a check that is in doubt reports nothing.
+The input is `Facts`, a snapshot of the host's network state that the module `facts` collects. Firewalls are
+checked with *test packets*, which are never sent: `packets` lists packets that must be allowed, and `facts`
+evaluates the firewall rules for them. A healthy host must produce no findings, so a check reports nothing if
+the evidence is inconclusive. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -20,7 +22,12 @@ from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
 
 MAIN_TABLE = 254
 _ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
-"""The route protocols zebra, bird, bgp, isis and ospf. Such routes can originate in `routes.export_table`."""
+"""
+The route protocols of routing daemons: zebra, bird, bgp, isis and ospf.
+
+Their routes are not reported, because they may be the ones that other nodes publish via
+`routes.export_table`.
+"""
 _POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
 """A fictitious pod interface for the test packets."""
 _POD_PORT = 49732
@@ -30,7 +37,11 @@ _PREFIXES_MAX = 8
 NODES_MAX = 3
 """The most nodes whose packets are traced through the firewalls."""
 _CONNTRACK_FULL_RATIO = 0.95
-"""The usage at which the conntrack table counts as full. Even a full table constantly loses entries."""
+"""
+The fraction of its capacity at which the conntrack table counts as full.
+
+It is below 1, because entries constantly expire even while the table overflows.
+"""
 
 
 class RouteLookup(NamedTuple):
@@ -157,8 +168,8 @@ def _pod_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]
     """
     Yields pairs of pod-to-pod test packets, each with its prefix.
 
-    The packets of a pair have swapped addresses, so that a network policy for a single pod does not drop
-    both.
+    The two packets of a pair have swapped addresses. A problem is reported only if both are dropped, so a
+    network policy that isolates a single pod causes no finding.
     """
     for prefix in sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]:
         devices = {path.to_address.device for path in facts.paths if path.node and path.prefix == prefix} - {
@@ -196,7 +207,8 @@ def _gossip_packets(facts: Facts) -> Iterator[list[Packet]]:
     """
     Yields groups of gossip test packets that differ only in their port.
 
-    Only one packet of a group has to pass, because behind NAT only one of the ports needs to be open.
+    Behind NAT, the daemon's listening port and advertised port can differ, and only one of them has to be
+    open. So a problem is reported only if all packets of a group are dropped.
     """
     ports = sorted(facts.gossip_ports)
     for node, path in facts.peers.items():
@@ -223,8 +235,8 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
     """
     Reports a strict reverse path filter that drops packets to borrowed addresses.
 
-    Such packets arrive via the owner of the address, and so on a different device than the one through which
-    the replies leave.
+    A borrowed address is one that a local pod uses, but another node owns. Packets to it are routed via that
+    node, so they can arrive on a different device than the one through which the replies leave.
     """
     devices = {
         path.to_address.device.name for path in facts.paths if path.node and path.to_address.device.name
@@ -300,7 +312,7 @@ def _check_foreign_routes(facts: Facts) -> Iterator[Report]:
 
 
 def _describe_foreign_route(path: PathToAddress, protocol: int) -> str:
-    """Describes how a foreign route diverts the packets, and the remedy. Empty if none diverts them."""
+    """Describes how another program's route diverts packets to pods, and the remedy. Empty if none does."""
     lookup, ip = path.to_address, {4: "ip", 6: "ip -6"}[path.prefix.version]
     if lookup.is_blocked and path.node is not None:  # BGP daemons blackhole the node's own ranges
         return f"are refused by a foreign rule or route. To find it: {ip} rule; {ip} route show table all"

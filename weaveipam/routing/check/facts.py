@@ -41,12 +41,14 @@ _LOCAL = 2
 """The route type `RTN_LOCAL`, which marks an address of this host."""
 _BLOCKED = frozenset({errno.EINVAL, errno.EACCES})
 """
-The errors for `blackhole` and `prohibit` routes. Our own routes without a node are `unreachable` instead.
+The errors of a route lookup that hits a `blackhole` or `prohibit` route.
+
+Such a route belongs to another program, because weaveipam rejects packets with `unreachable` routes instead.
 """
 _ARP_BY_DEVICE = (1, 2, 8)
 """The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
 _ATTEMPTS = 3
-"""How many times to read the nftables rules, which fails if they change meanwhile."""
+"""How many times to try reading the nftables rules. A read fails if the rules change while it runs."""
 
 
 def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int) -> Facts:
@@ -244,6 +246,7 @@ def _manager(rules: FilterTable, chain: str) -> str:
     """Returns the tool that manages the rules of a dropping chain: `firewalld`, `ufw` or an empty string."""
     if rules.has("INPUT_ZONES"):
         return "firewalld"
-    # ufw adds no dropping rules to the FORWARD chain itself.
+    # ufw drops packets in its own chains, or through the policy of INPUT or OUTPUT. It adds no dropping rules
+    # to the FORWARD chain itself.
     has_ufw = rules.has("ufw-user-input") or rules.has("ufw6-user-input")
     return "ufw" if has_ufw and (chain.startswith("ufw") or chain in {"INPUT", "OUTPUT"}) else ""

@@ -16,9 +16,9 @@ from weaveipam.core.protocol.reports import Level, Report
 HARMLESS = frozenset(
     {"daemon-away", "routes-waiting", "neighbours-not-told", "connections-not-passed", "cni-not-installed"}
 )
-"""Events that imply no outage as warnings, and therefore become findings only as errors."""
+"""Events whose warnings do not indicate an outage. They become findings only if they are logged as errors."""
 PER_KIND_MAX = 5
-"""The most findings of one kind, because they must fit into packets and stay readable."""
+"""The most findings of one kind. Findings are sent to other daemons, so they must fit into a packet."""
 _VALUE_CHARACTERS_MAX = 120
 _DETAIL_CHARACTERS_MAX = 900
 

@@ -43,7 +43,7 @@ _PROBE_FIELDS = ProbeResult._fields[:-2]
 
 
 class Routed(NamedTuple):
-    """The outcome of a reconciliation whose routes and firewall rules have been applied."""
+    """The routing view, routed prefixes and pod MTU that the main loop has last applied to the kernel."""
 
     view: View
     prefixes: Sequence[Prefix]
@@ -82,7 +82,7 @@ class HostInspector:
         self._duplicates: Sequence[Duplicate] = ()
         self._results: Sequence[ProbeResult] = ()
         self.routed: Routed | None = None
-        """The latest outcome, which the main loop sets after each reconciliation. None before the first."""
+        """The state to inspect, which the main loop sets after each reconciliation. None before the first."""
 
     def handle_request(self, request: Any) -> Mapping[str, object]:
         """Performs the inspection that the request's `depth` specifies, and returns the network state."""
@@ -146,10 +146,11 @@ class HostInspector:
 
 def is_relevant(report: Report, pools: Collection[str], routed: Routed | None) -> bool:
     """
-    Returns whether a report should become a finding.
+    Returns whether a logged report should become a finding.
 
-    A report about a nonexistent pool should not if `*` routes other pools, because the default manifests list
-    `pods` in addition to `*`.
+    The only exception is a report that a configured pool does not exist, while `*` selects other pools that
+    are routed. The default manifests list both `pods` and `*`, so that report would appear in every cluster
+    that has no pool named `pods`.
     """
     if report.event != "pool-not-routed" or "*" not in pools or not (routed and routed.prefixes):
         return True

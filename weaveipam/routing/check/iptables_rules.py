@@ -63,7 +63,8 @@ class FilterTable:
                 jump_option, target = option, value
                 break
             matches = _matches(packet, option, value)
-            # The rule fails if a plain option does not match or a negated one does. None is neither.
+            # The rule does not apply if a plain option does not match, or if a negated option does. An
+            # unknown result (None) only makes the verdict uncertain.
             if matches is is_negated:
                 return None
             is_certain &= matches is not None

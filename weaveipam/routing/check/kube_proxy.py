@@ -1,9 +1,11 @@
 """
 Detects whether kube-proxy masquerades connections from our pods to Services.
 
-kube-proxy masquerades clients of a cluster IP that its `detectLocalMode` does not recognize as pods. The
-setting is read from kube-proxy's rules, because each distribution stores the configuration in a different
-place, and because only the rules show whether kube-proxy was restarted after a change.
+kube-proxy masquerades every client of a cluster IP that it does not recognize as a pod. Its `detectLocalMode`
+setting determines the criterion, which is called the *detector* here: a source CIDR or an interface name.
+
+The detector is read from kube-proxy's rules rather than its configuration. Each distribution stores the
+configuration in a different place, and only the rules show whether kube-proxy was restarted after a change.
 """
 
 from __future__ import annotations
@@ -46,7 +48,8 @@ def pod_prefixes(view: View, routed: Sequence[Prefix]) -> list[Prefix]:
     """
     Returns the routed prefixes that pods use.
 
-    A manual pool may serve other clients, so its prefixes count only if they contain a local pod.
+    A manual pool serves only requests that specify it, which may come from clients other than pods. So its
+    prefixes count only if they contain the address of a local pod.
     """
     manual = {prefix for pool in view.pools if pool.manual for prefix in pool.prefixes}.intersection(routed)
     if not manual:

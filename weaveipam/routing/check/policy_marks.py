@@ -1,8 +1,9 @@
 """
 Detects whether Calico's packet mark makes kube-router allow traffic that a NetworkPolicy denies.
 
-Calico ends its forward chain with a rule that sets its accept mark on every packet. In iptables mode,
-kube-router has already decided by then. In nftables mode, Calico has its own table, which can run first.
+Both programs use the same bit of the packet mark to mean "allowed", and the last rule of Calico's forward
+chain sets that bit on every packet. This is harmless if Calico uses iptables, because kube-router's rules run
+first. If Calico uses nftables, it has its own table, which can run before kube-router's rules.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from weaveipam.routing.model import Prefix
 _ALLOWED = 0x10000
 """kube-router rejects a pod's packets unless they have this mark. It is also Calico's default accept mark."""
 _FREE_BITS = 0x7FFC0000
-"""Calico's default mask without the two bits that kube-router uses. It also fits the CRD's int32."""
+"""The mark mask to suggest for Calico: its default without kube-router's two bits, limited to an int32."""
 _META_MARK, _BITWISE_XOR = 3, 5
 
 

@@ -1,12 +1,16 @@
 """
 Adds, renews and removes the Service addresses that the daemon has elected this host to announce.
 
-A *local* (layer 2) address goes on one node's interface to the address's segment, after `claims` has probed
-for it there. A *remote* (BGP) address goes on a dummy device. Every address has a limited lifetime in the
-kernel, so it disappears if this process stops renewing it.
+To *hold* an address means to have it configured in the kernel, so that the host receives the Service's
+traffic. Every address has a limited lifetime there, so it disappears if this process stops renewing it. This
+module uses the following terms:
 
-The *node profile* is the report of this host's links and problems on which the daemon bases its election. The
-result of the election for one address is a `Choice`.
+- A *local* (layer 2) address is held by one node, on its interface to the address's subnet. Before the
+  address is added, ARP or NDP probes check that no other host has it (see `claims`).
+- A *remote* (BGP) address is held on a dummy device, from which a BGP daemon advertises it.
+- The *node profile* reports this host's links and problems to the daemon, which bases its election on it.
+- A `Choice` is the result of the election for one address.
+- The host's *own* addresses are all addresses that are not Service addresses.
 """
 
 from __future__ import annotations
@@ -36,7 +40,8 @@ LOCAL_LIFETIME_S = 60
 """
 The lifetime of a local address in seconds.
 
-It is long enough to outlast an upgrade, but it also determines how long the next node may have to wait.
+It is long enough for the address to survive an upgrade of this process. The drawback is that if the process
+dies, another node may have to wait this long before it can take the address over.
 """
 REMOTE_LIFETIME_S = 60
 """The lifetime of a remote address in seconds. It outlasts a restart, so that routers notice nothing."""
@@ -46,10 +51,11 @@ RETRY_S = 60.0
 """Seconds for which this node leaves an address to other nodes after it has failed to add it."""
 SETTLING_S = 3.0
 """
-Seconds before an address that no node announces is reported.
+Seconds for which an address must have no announcing node before a warning is logged.
 
-Daemons need a moment to start or to fail over. The previous node can also briefly look like a foreign host,
-if its bond responds with the MAC address of one of its ports.
+Short gaps are normal while daemons start or fail over. In addition, if the previous node has a bonded
+interface, it can respond with the MAC address of one of the bond's ports, and briefly look like an unknown
+host.
 """
 _TAKEN_BY_KUBELET = (
     "the kubelet has mistaken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
@@ -76,7 +82,7 @@ class AddressHolder:
         """The Service addresses that the host already had when this process started."""
         self._declined: dict[Address, Choice] = {}
         """
-        The choices that this node has declined because Calico could take the address for the node's own.
+        The choices that this node has declined, because Calico could mistake the address for the node's IP.
         """
         self._announced: set[DeviceAddress] = set()
         self._arp = GratuitousArp(log, last_s=LOCAL_LIFETIME_S + 1.0)
@@ -165,19 +171,21 @@ class AddressHolder:
 
     def _choose_devices(self, choices: Iterable[Choice], calico: Sequence[Detection]) -> dict[Choice, str]:
         """
-        Returns the device name for each choice of this node.
+        Returns the name of the device for each address that this node is elected to hold.
 
-        Records a failure if Calico could take the address.
+        If Calico's IP autodetection could mistake an address for the node's IP on every possible device, the
+        address is declined and recorded as a failure.
         """
-        # If weaveipam is the pod network, Calico annotations without a calico-node pod are migration
-        # leftovers.
+        # A detection without a method is based only on Calico's node annotations, with no calico-node pod. If
+        # weaveipam provides the pod network, those annotations are left over from a migration, so ignore
+        # them.
         detections = [detection for detection in calico if detection.method or not self._config.pod_network]
         guard = CalicoGuard(detections, self._present, self.interfaces.indices, self._inherited)
         declined, self._declined = self._declined, {}
         devices, reports = {}, {}
         for current in choices:
-            # Once this node declines an address, the daemon stops electing it, so recheck the declined
-            # choice.
+            # Once this node has declined an address, the daemon stops electing it for that address. So
+            # evaluate the declined choice again, to find out whether the failure still applies.
             address, choice = current.address, current
             if address in declined:
                 del self._failures[address]
@@ -194,14 +202,19 @@ class AddressHolder:
                 self._failures[address] = math.inf, refusal(address)
             elif choice is current:
                 devices[choice] = device
-                # If this host has used the usual device before, its BGP daemon may export only that device.
+                # Warn only if the preferred device exists, because a BGP daemon may then be set up to export
+                # only that one.
                 if names[0] in self.interfaces.indices and guard.is_at_risk(choice, names[0]):
                     reports[str(address)] = risk_report(address, names[0], device)
         self._log.update_all("calico", reports)
         return devices
 
     def _place_addresses(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
-        """Returns the choices by the address and device to configure. Records failures for the rest."""
+        """
+        Determines the prefix length and device index of each address, and returns the choices by that target.
+
+        An address that cannot be configured is omitted. If the cause is an error, a failure is recorded.
+        """
         dummies, errors = {}, {}
         for name in sorted({name for choice, name in devices.items() if choice.is_remote}):
             try:
@@ -252,6 +265,7 @@ class AddressHolder:
     def _probe(self, places: Iterable[DeviceAddress], choices: Mapping[Address, Choice], now: float) -> Steps:
         """Probes for local addresses that are arriving or leaving, and returns what the host may hold now."""
         links = self.interfaces.links
+        # An address is leaving if this host still holds it, although another node has been elected.
         used = [place for place, held in self._present.held.items() if held.is_usable]
         # An address is probed on the link where it belongs or, if it is leaving, on the link where it is.
         link_of = {place.interface.ip: links.get(place.device) for place in (*used, *places)}
@@ -262,7 +276,8 @@ class AddressHolder:
             choice.address: link.name
             for choice in local
             if (link := link_of[choice.address]) and link.hardware and link.state != "down"
-            # A leaving address is always probed, because a proxy ARP reply cannot harm it.
+            # A leaving address is probed regardless of the settings. Those exist because proxy ARP can make a
+            # free address look used, which only matters when an address is added.
             if choice.device is None or (self._config.probe and not choice.skips_dad)
         }
         held, report = {place.interface.ip for place in used}, None
@@ -272,7 +287,7 @@ class AddressHolder:
             self._prober.send_probes(
                 steps.to_probe, {address: devices[address] for address in self._claims.outstanding}, held
             )
-        except OSError as error:  # an unchecked Service address is better than none
+        except OSError as error:  # announce without probing rather than not at all
             steps, report = self._claims.step(local, held, link_of, {}, now), unsent_report(error)
             self._prober.send_probes((), {}, ())
         if steps.to_probe or report:
@@ -304,9 +319,10 @@ class AddressHolder:
 
     def _can_stay(self, assigned: DeviceAddress) -> bool:
         """
-        Returns whether a leaving address may stay. It may not if the host has lost its own in that subnet.
+        Returns whether an address that is moving to another node may stay here during the handover.
 
-        The host's address would otherwise come back as a secondary address of the Service address.
+        It may not if the host has lost its own address in the same subnet. When that address returned, Linux
+        would make it a secondary address of the Service address.
         """
         is_single = assigned.interface.network.num_addresses == 1
         return is_single or bool(self._subnet_lengths(assigned.interface.ip, assigned.device))
@@ -315,7 +331,8 @@ class AddressHolder:
         """
         Removes local addresses that precede the host's own address, so that `_hold` adds them again after it.
 
-        This happens, for example, when a DHCP client has removed and re-added the host's address.
+        The wrong order arises, for example, when a DHCP client removes and re-adds the host's address. See
+        `HeldAddress.is_first` for why it matters.
         """
         while ahead := [
             assigned

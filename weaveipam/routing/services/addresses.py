@@ -1,8 +1,9 @@
 """
 Reads and changes Service addresses in the kernel, and manages the dummy device for `remote` (BGP) addresses.
 
-A Service address is marked with a metric, which the kernel stores for both IP versions. It is deprecated from
-the start, so that the host does not use it as a source address, and it expires unless it is renewed.
+To distinguish Service addresses from the host's own, each is added with the metric `SERVICE_METRIC`, which
+the kernel stores for both IP versions. It is also flagged as deprecated, so that the host does not use it as
+a source address, and it expires unless it is renewed.
 """
 
 from __future__ import annotations
@@ -106,7 +107,7 @@ def hold(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) -> Reques
 
 def expiring(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
     """Returns the attributes of an address that is deprecated from the start, and expires unless renewed."""
-    # Our own probes are much faster than the kernel's DAD.
+    # Disable the kernel's duplicate address detection, because the probes of `claims` are much faster.
     flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)
     lifetimes = {"ifa_preferred": 0, "ifa_valid": lifetime_s, "cstamp": 0, "tstamp": 0}
     return [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes)]

@@ -21,7 +21,9 @@ from weaveipam.routing.services.interfaces import IPVS_DEVICE
 from weaveipam.routing.underlay import DeviceAddress
 
 _NEWEST = 2**32 - 1
-"""An index above all others, for a device that will be the newest when it is recreated after a reboot."""
+"""
+A device index above all real ones. It is used for our dummy devices, which are created last after a reboot.
+"""
 
 _SKIPPED_PREFIXES = (
     *("br-", "cali", "cbr", "cni", "docker", "dummy", "flannel", "kube-ipvs", "lo", "lxcbr", "nodelocaldns"),
@@ -104,8 +106,9 @@ class CalicoGuard:
             for own in present.own
             if own.device in names
         ]
-        # An address that was in place before the method was known counts as harmless, unless Calico has
-        # actually taken a Service address of that IP version.
+        # The prediction is pessimistic, so do not remove a Service address that is evidently harmless. That
+        # applies if it was in place before this process started or while the method is unknown, and Calico
+        # has not chosen any Service address of that IP version.
         held = {str(place.interface.ip) for place in present.held}
         taken = {detection.version for detection in detections if detection.address in held}
         is_guess = not all(detection.method for detection in detections)
@@ -131,6 +134,8 @@ def _precedes(own: Candidate, new: Candidate) -> bool:
     if own.device == new.device:
         # Linux lists a new IPv4 address after the existing ones, but a new IPv6 address before them.
         return isinstance(new.address, IPv4Address)
+    # Calico prefers the interface that is listed last, so the host's interface must come later in both the
+    # new and the old kernel order.
     return own.device_index > new.device_index and own.device_index % _BUCKETS > new.device_index % _BUCKETS
 
 

@@ -31,7 +31,9 @@ class Choice(NamedTuple):
     ports: frozenset[Port] | None = None
     """The ports of all Services that use the address, or None if they are not known."""
     device: str | None = None
-    """The interface for a local address if this node is elected, even while another host still has it."""
+    """
+    The interface for a local address, if this node is elected. It is set even before `here` becomes true.
+    """
     reason: str = ""
     """A one-word reason why no node announces the address, or an empty string if one does."""
     is_own: bool = False
@@ -41,7 +43,9 @@ class Choice(NamedTuple):
     is_fast: bool = False
     """Whether the address is from a pool with `fast_failover`."""
     rechecks: bool = False
-    """Whether this node continues to probe for the address while holding it, because it may be isolated."""
+    """
+    Whether to keep probing for another holder after adding the address, because this node may be isolated.
+    """
 
 
 def choices_in(response: Any) -> list[Choice]:

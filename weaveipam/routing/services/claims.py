@@ -1,11 +1,15 @@
 """
 Decides when this host adds or removes a `local` (layer 2) Service address. This module performs no I/O.
 
-The daemon's election determines which node should have an address, and ARP or NDP probes show which host
-actually has it. The host probes in *rounds* of a few packets, and normally adds an address only after a round
-without a response. A *conflict* means that another host did respond. Conflicts are part of the node profile,
-the status report that this host sends to its daemon, so the daemon's next election results take them into
-account.
+The daemon's election determines which node *should* have an address. To avoid a duplicate IP, the elected
+node first uses ARP or NDP probes to check whether another host *does* have it. This module uses the following
+terms:
+
+- A *round* is a few probes in quick succession. An address is normally added after a round without response.
+- A *conflict* means that another host has responded. Conflicts are reported to the daemon, which takes them
+  into account in its next election results.
+- An address is *leaving* if this host still has it, although another node has been elected. It stays for an
+  *overlap* period and until the new node responds for it, so that some node always serves it.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ ROUND_PAUSE_S = (0.5, 5.0)
 """The minimum and maximum seconds between rounds. The pause grows with the time since the first round."""
 GRACE_PERIOD_S = 2.6
 """
-Seconds for which the node that has an address may fail to respond before this host takes the address over.
+Seconds for which the node that currently has an address may be unresponsive before this host takes over.
 
 This grace period does not apply to pools with `fast_failover`.
 """
@@ -62,7 +66,7 @@ class Steps(NamedTuple):
     leaving: set[Address]
     """The addresses to keep without renewing them. Addresses in neither `hold` nor `leaving` are removed."""
     reannounce: set[Address]
-    """The addresses to announce again with gratuitous ARP, because a second holder has removed them."""
+    """The addresses to announce again with gratuitous ARP, because a conflict over them has just ended."""
     due_at: float
     """When to call `Claims.step` again."""
 
@@ -111,9 +115,9 @@ class Claims:
         to_probe = [
             choice.address for choice in probed if self._advance(choice, responses.get(choice.address), now)
         ]
-        # Add an address only once the probes show that it is free. The exception is a conflict that was
-        # already reported: if the daemon still sets `here`, the other host is a node that has to remove the
-        # address.
+        # Add an address only once the probes show that it is free, unless the daemon has already been told of
+        # the conflict. If the daemon still sets `here` in that case, the other host is a node that has lost
+        # the election, and will remove the address.
         unverified = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
         hold = {choice.address for choice in choices if choice.here} - (unverified - reported)
         uncontested = self._probes.keys() - self.conflicts.keys()

@@ -1,11 +1,12 @@
 """
-The announcer's loop, which reports this node's profile to the daemon and applies the election results.
+The loop that reports this node's state to the daemon, and announces the Service addresses assigned to it.
 
-The *node profile* describes the host's links, address conflicts and probe results. From the profiles of all
-nodes, the daemon elects the node that announces each Service address.
+The report is called the *node profile*, and describes the host's links, address conflicts and probe results.
+From the profiles of all nodes, the daemon elects the node that announces each Service address, and responds
+with one `Choice` per address. The loop then adds or removes the addresses in the kernel.
 
-Addresses are renewed only after the daemon has responded. A node without its daemon does not learn of
-changes, so its addresses must expire, and other nodes then take them over.
+Addresses are renewed only after the daemon has responded. Without its daemon, a node does not learn of
+changes, so its addresses must expire and let other nodes take over.
 """
 
 from __future__ import annotations
@@ -92,14 +93,19 @@ class Announcer:
         """
         self.applied_ports: ServicePorts = {}
         """
-        The last `ports` that the firewall thread applied or tried to apply. A new address waits for this.
+        The last `ports` that the firewall thread applied or tried to apply.
+
+        A new address is not added until it appears here, so that it is never reachable without its rules.
         """
         self._handovers = Handovers()
         self.moved: Mapping[Address, Address] = {}
         """The previous node's IP for each address whose open connections must be forwarded to that node."""
         self.applied_moved: Mapping[Address, Address] = {}
         """
-        The last `moved` that the firewall thread applied or tried to apply. A new address waits for this.
+        The last `moved` that the firewall thread applied or tried to apply.
+
+        An address that moves here is not added until it appears here, because its open connections would be
+        reset.
         """
 
     def start(self) -> None:

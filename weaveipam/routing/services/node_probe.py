@@ -1,10 +1,15 @@
 """
 Probes the kernels of other nodes, to detect nodes that have lost power or no longer receive IP packets.
 
-A kernel responds even while its processes are busy or stopped. ARP or NDP probes show whether a node is up,
-and pings show whether it receives IP packets. A node that stops responding to ARP or NDP becomes *quiet* and
-then *silent*, and a node that only stops responding to pings is *deaf*. `segment_watch` decides which nodes
-to probe and when, and `probe_sockets` sends the packets.
+A kernel responds even while its processes are busy or stopped, so these probes detect a failure sooner than
+gossip can. ARP or NDP probes show whether a node is up, and pings show whether it receives IP packets. The
+results classify a node as follows:
+
+- *quiet*: it has not responded to ARP or NDP for half a second, which suffices for `fast_failover` pools.
+- *silent*: it has not responded to ARP or NDP for a few seconds, and is considered down.
+- *deaf*: it responds to ARP or NDP, but no longer to pings.
+
+`segment_watch` decides which nodes to probe and when, and `probe_sockets` sends the packets.
 """
 
 from __future__ import annotations
@@ -34,8 +39,13 @@ class Target(NamedTuple):
     device: str
     source: Address
     is_needed: bool = True
-    """Whether this host must detect the target's failure. If not, the target only serves as a witness."""
+    """
+    Whether this host must detect the target's failure.
+
+    If not, the target is only a witness, whose responses show that this host's own link works.
+    """
     is_fast: bool = False
+    """Whether the target has an address from a `fast_failover` pool, and so is probed more often."""
 
 
 class Channel(NamedTuple):

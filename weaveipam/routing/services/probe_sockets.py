@@ -50,10 +50,12 @@ def open_prober(channel: Channel) -> Prober:
 
 class LinkProber:
     """
-    Probes nodes with ARP or NDP, and also pings gateways, which are the targets without a MAC address.
+    Probes nodes with ARP or NDP, and gateways with pings as well.
 
-    Once a gateway has responded to a ping, only pings count for it, because a hypervisor or switch can
-    respond to ARP on its behalf.
+    A gateway is a target without a MAC address.
+
+    A hypervisor or switch can respond to ARP on behalf of an unreachable gateway. So once a gateway has
+    responded to a ping, its ARP or NDP responses are ignored.
     """
 
     def __init__(self, device: str, version: int) -> None:
@@ -65,7 +67,7 @@ class LinkProber:
             self.close = stack.pop_all().close
 
     def probe_host(self, address: Address, hardware: str, source: Address) -> None:
-        """Sends an ARP or NDP probe to a node. A gateway gets a ping, and both until it responds to pings."""
+        """Probes a node with ARP or NDP. A gateway gets pings, and also ARP or NDP until one succeeds."""
         if hardware or not self._responds_to_pings.setdefault(address, False):
             self._link.probe_host(address, hardware, source)
         if not hardware:
@@ -86,7 +88,9 @@ class AddressProber:
     def __init__(self) -> None:
         self._sockets: dict[tuple[str, int], ProbeSockets] = {}
         """
-        The sockets by device and IP version. They receive all ARP traffic, so are open only during a round.
+        The sockets by device and IP version.
+
+        They receive all ARP traffic on the segment, so they are open only while a probe awaits a response.
         """
         self._received: list[tuple[str, Address, str]] = []
 

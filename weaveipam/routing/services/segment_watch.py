@@ -1,12 +1,15 @@
 """
 Decides when to probe the neighbours on one layer 2 segment, and what their responses mean.
 
-The *watched* nodes are those whose failure this host has to detect, and a watched node that stops responding
-becomes *silent*. The other neighbours, normally a third node and the gateway, are *witnesses*: their
-responses only show that this host is not isolated.
+If a neighbour stops responding, either it has failed or this host has lost its own connection. To tell the
+two cases apart, the host probes two kinds of neighbour:
 
-Waiting times are the sum of the scheduled pauses between probe rounds, not clock time, so that a delay in
-this process cannot make a neighbour look silent. This module performs no I/O.
+- *Watched* nodes are those whose failure this host has to detect. One that stops responding becomes *silent*.
+- *Witnesses* are normally a third node and the gateway. If they stop responding too, this host is *isolated*.
+
+Probes are sent in *rounds*. A neighbour's *waiting time* is how long it has failed to respond. It is the sum
+of the scheduled pauses between rounds rather than clock time, so that a delay in this process cannot make a
+neighbour look silent. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -24,18 +27,17 @@ class Pace(NamedTuple):
 
     marks_ms: tuple[int, ...]
     """
-    The times of the rounds while a neighbour does not respond, in milliseconds of waiting.
+    The waiting times, in milliseconds, at which an unresponsive neighbour is probed again.
 
-    The first value is also the normal interval between rounds. At the last, the neighbour becomes silent.
+    The first value is also the normal interval between rounds. At the last value, the neighbour becomes
+    silent.
     """
     may_be_filtered: bool = False
     """Whether a firewall can start to drop these probes, so that missing responses alone prove little."""
 
 
 STEADY = Pace((1000, 1500, 2000, 2500, 2600))
-"""
-The default pace, which tolerates a gap of 2.5 seconds. A node sends two probes and two replies a second.
-"""
+"""The default pace, which tolerates a gap of 2.5 seconds. It costs two probes and two replies per second."""
 FAST = Pace((300, 400, 500, 800, 1100, 1400, 1700, 2000, 2300, 2500, 2600))
 """The pace for nodes with an address from a `fast_failover` pool. It stays below 15 packets a second."""
 PINGS = Pace((5000, 6000, 7000, 8000, 9000, 10_000), may_be_filtered=True)
@@ -43,16 +45,20 @@ PINGS = Pace((5000, 6000, 7000, 8000, 9000, 10_000), may_be_filtered=True)
 QUIET_MS = 500
 """Milliseconds without a response after which a node is *quiet*, and loses its `fast_failover` addresses."""
 WITNESS_S = 60.0
-"""Seconds between probes of a witness while all is well."""
+"""Seconds between probes of a witness while the watched nodes respond."""
 RECOVERY_MS = 10_000
 """
 The maximum milliseconds for which this host still counts as isolated after responses have resumed.
 
-Up to this limit, the delay is as long as the isolation was. It gives gossip time to catch up.
+The delay gives gossip time to catch up. After a shorter isolation, the delay is only as long as the
+isolation.
 """
 SOLE_SURVIVOR_MS = 120_000
 """
-Milliseconds without any response after which a host with no gateway to probe counts as the sole survivor.
+Milliseconds without any response after which this host concludes that all other nodes have failed.
+
+This applies only if the host has no responsive gateway as a witness. Until then, it considers itself
+isolated.
 """
 FILTERED_MS = 90_000
 """Milliseconds without a response after which probes that `may_be_filtered` are assumed to be filtered."""
@@ -85,7 +91,7 @@ class SegmentWatch:
         self._pace = STEADY
         self._pause_ms = self._isolated_ms = self._alone_ms = 0
         self.gateway: Address | None = None
-        """The witness that remains even if all other nodes lose power. Set it before calling `round`."""
+        """The gateway, which responds even if all other nodes lose power. Set it before calling `round`."""
         self.due_at = -math.inf
         """When to call `round` next."""
 
@@ -141,7 +147,8 @@ class SegmentWatch:
         self._watched = [address for address in targets if targets[address]]
         is_counted = self._record_responses(targets.keys() & answered)
         is_alone = not any(address in answered for address in self._watched)
-        # Before a takeover, the gateway shows which side of a partition this host is on.
+        # When a watched node is halfway to becoming silent, also probe the gateway. Its response shows that
+        # this host is on the working side of a network partition, before it takes over any addresses.
         probes_gateway = self.has_lost_gateway or bool(self._waited_for(last_ms // 2, last_ms))
         # Watched nodes are probed in every round. A witness is probed only if its response is needed now, if
         # it has just missed a probe, or if its periodic probe is due.
@@ -157,7 +164,7 @@ class SegmentWatch:
         for address in self._probed:
             self._neighbours[address].asked_at = now
         waits = [self._neighbours[address].waited_ms for address in self.responding if is_counted]
-        # Pause until the nearest mark that any neighbour's waiting time will reach.
+        # Pause until the first neighbour's waiting time reaches its next scheduled probe.
         self._pause_ms = min(mark - wait for wait in (0, *waits) for mark in pace.marks_ms if mark > wait)
         self.due_at = now + self._pause_ms / 1000
         return self._probed

@@ -1,4 +1,9 @@
-"""Allocates or releases the resources that `weaveipam fill` has read, in dependency order."""
+"""
+Allocates or releases the resources that `weaveipam fill` has read, in dependency order.
+
+The resources are those of k8s-ipam: network instances (address spaces), the prefixes in them, and claims for
+addresses. An IPClaim can also be a *lookup*, which only reads the address of another claim.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +44,7 @@ class Filler:
         self._notes = checkout.notes
         self._adopt = adopt
         self._before: dict[Resource, Holding | None] = {}
+        """The allocation that each resource had before this run, or None if it had none."""
         self._queries: dict[Resource, Query] = {}
         instances: dict[Resource, Instance] = {}
         claims: dict[Resource, Claim] = {}
@@ -90,11 +96,12 @@ class Filler:
 
     async def _check_ownership(self, resources: Sequence[Resource]) -> list[Resource]:
         """
-        Looks up each resource's current allocation, and returns the resources that may proceed.
+        Looks up each resource's existing allocation, and returns the resources that may proceed.
 
-        A claim in a file fails if its name already has an address that its status does not show, because that
-        address may belong to a claim of the same name in other files. On standard input, this only causes a
-        note.
+        Claims are identified by name, so a claim in unrelated files can have the same name. If an allocation
+        exists under a claim's name, but the claim's status does not show that allocation, it may belong to
+        such an unrelated claim. The resource then fails, unless `adopt` is set. A resource from standard
+        input only gets a note.
         """
         for resource in resources:
             claim = self._claims[resource]
@@ -166,9 +173,9 @@ def _identity(value: Claim | Instance) -> Hashable:
 
 def _without_duplicates(parsed: Mapping[Resource, T]) -> dict[Resource, T]:
     """
-    Fails resources that share a name, and returns the rest.
+    Marks resources that have the same name as failed, and returns the remaining ones.
 
-    Identical prefixes and instances may be repeated, in which case only the first is returned.
+    Identical copies of a prefix or an instance are allowed, and only the first copy is returned.
     """
     by_name: dict[Hashable, list[Resource]] = defaultdict(list)
     for resource, value in parsed.items():

@@ -1,8 +1,9 @@
 """
-Implements `weaveipam fill --dry-run`, which predicts the planner's results.
+Implements `weaveipam fill --dry-run`, which predicts the addresses that claims would get.
 
-A dry run makes real claims under temporary names, called trials, and deletes them afterwards. It does not
-modify existing claims, but its trials occupy free addresses while it runs.
+To find out, a dry run makes real claims under temporary names, and deletes them afterwards. These temporary
+claims are called *trials*. Existing claims are not modified, but the trials occupy free addresses while the
+command runs.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ class DryRun:
     """
     A stand-in for `Planner` that makes only temporary changes.
 
-    A new instance is created under a temporary name. In an existing instance, only dynamic addresses are
-    tried, under a temporary owner. A prefix is never tried there, because other clients could claim from it
-    meanwhile.
+    A network instance that does not exist yet is created under a temporary name, so all of its claims can be
+    tried. In an existing instance, only claims that accept any address are tried. A trial prefix is never
+    created there, because other clients could allocate from it before it is deleted.
     """
 
     def __init__(self, planner: Planner, undo: AsyncExitStack) -> None:
@@ -38,9 +39,14 @@ class DryRun:
         self._trials: dict[InstanceName, InstanceName] = {}
         """Maps the real name of each new instance to its temporary name."""
         self._uncertain: set[InstanceName] = set()
-        """The instances in which a claim could not be tried. Later claims there may depend on it."""
+        """The instances in which a claim had to be skipped, which makes later results there unpredictable."""
         self._tried: set[InstanceName] = set()
-        """The instances with an address under a temporary owner, which a lookup might be meant to find."""
+        """
+        The existing instances that contain a trial address.
+
+        A lookup in them is unpredictable, because a trial has neither the name nor the labels of the real
+        claim.
+        """
 
     async def lookup(self, instance: InstanceName, owner: Owner) -> Holding | None:
         """Returns an owner's real prefix or address, as `Planner.lookup` does."""

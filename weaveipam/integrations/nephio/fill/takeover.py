@@ -119,13 +119,14 @@ def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, An
 
 def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[str, Any]]]:
     """
-    Yields the CIDR and the claim spec for one owner's routes.
+    Yields the CIDR and the claim spec for one owner's routes, which are listed in `blocks`.
 
-    An owner can have only one claim. Any additional ones are still yielded, so that they are rejected and
-    reported later.
+    weaveipam allows only one claim per owner. If the routes amount to several claims, all of them are
+    yielded, so that `take_over` reports the extra ones as failed.
     """
     first, *others = blocks
-    # A network also has routes for its first and last addresses, and for the host part of its prefix.
+    # For a network prefix such as 10.0.1.1/24, k8s-ipam also stores single-address routes: for the first and
+    # last addresses, and for 10.0.1.1 itself. These belong to the same claim.
     inner = [block for block in others if block.num_addresses == 1 and block[0] in first]
     host = next((block for block in inner if block[0] not in {first[0], first[-1]}), first)
     if first.num_addresses > 1:
@@ -138,10 +139,11 @@ def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[st
 
 def _address_spec(routes: Routes, address: Block) -> dict[str, Any]:
     """
-    Returns the claim spec for a single address.
+    Returns the claim spec that requests exactly this single address.
 
-    An address of kind network may lie directly in an aggregate, where only a selector and an index can
-    request it, so that form is used for all such addresses that have a parent.
+    An address of kind `network` can lie directly in an aggregate prefix, where `spec.prefix` cannot request
+    it. So whenever such an address has a parent prefix, the spec selects that parent by its labels, and gives
+    the address's index in it.
     """
     around = (address.supernet(new_prefix=length) for length in reversed(range(address.prefixlen)))
     parent = next((block for block in around if block in routes), None)

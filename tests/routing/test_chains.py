@@ -21,7 +21,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods, Port
-from weaveipam.routing.firewall import Firewall, Needs, remove_rules
+from weaveipam.routing.firewall import Firewall, FirewallInputs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables
 from weaveipam.system.log import PlainLog
 
@@ -39,7 +39,7 @@ CLOSED = (Port("tcp", 6783), Port("udp", 6783), Port("udp", 6785))
 OPEN = Port("tcp", 80)
 OTHERS = (Port("tcp", 22), Port("udp", 53), Port("tcp", 6785))
 ALL = {*CLOSED, OPEN, *OTHERS}
-NEEDS = Needs(PREFIXES, Pods(PREFIXES, by_device=True), CLOSED, {})
+NEEDS = FirewallInputs(PREFIXES, Pods(PREFIXES, by_device=True), CLOSED, {})
 PATIENCE_S = 30.0
 PORTMAP = shutil.which("portmap", path="/usr/lib/cni:/opt/cni/bin")
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
@@ -94,11 +94,11 @@ def network(segments: Segments, request: pytest.FixtureRequest) -> Network:
     return Network(segments, request.param)
 
 
-def keep(node: str, needs: Needs) -> None:
+def keep(node: str, needs: FirewallInputs) -> None:
     """Sets the rules, as a process that has just started."""
     out = io.StringIO()
     firewall = Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.WARNING, out))
-    within(node, lambda: firewall.keep(needs))
+    within(node, lambda: firewall.reconcile(needs))
     assert not out.getvalue()
 
 
@@ -218,7 +218,7 @@ def test_only_the_ports_of_a_service_answer(network: Network, address: str, node
     one, client, version = network.one, network.two, ip_address(address).version
     ip(one, f"addr add {address} dev eth0" + (" nodad" if ":" in address else ""))
     ports = {OPEN, Port("udp", 53), Port("sctp", 9), *(Port("tcp", number) for number in range(1, 21))}
-    keep(one, Needs(services={ip_address(address): ports}))
+    keep(one, FirewallInputs(services={ip_address(address): ports}))
 
     # In IPVS mode, the packets for a Service also arrive at the node itself.
     assert reached(client, one, address) == {OPEN, Port("udp", 53)}
@@ -226,10 +226,10 @@ def test_only_the_ports_of_a_service_answer(network: Network, address: str, node
     assert reached(client, one, node) == ALL
 
     network.rule(one, version, f"-t nat -A PREROUTING -m addrtype --dst-type LOCAL -p tcp -j DNAT --to {pod}")
-    keep(one, Needs())  # the Services are not known yet
+    keep(one, FirewallInputs())  # the Services are not known yet
     assert reached(client, network.pod, address) == {OPEN}
 
-    keep(one, Needs(services={}))
+    keep(one, FirewallInputs(services={}))
     assert reached(client, network.pod, address) == {port for port in ALL if port.protocol == "tcp"}
 
 
@@ -276,7 +276,7 @@ def test_a_host_port_takes_no_client_of_a_service(
                 table = f"table {family} proxy {{ chain {hook} {{ {chain} }}; }}"
                 subprocess.run(["ip", "netns", "exec", one, "nft", table], check=True)
 
-    needs = Needs(services={ip_address(address): [OPEN] for address in backends})
+    needs = FirewallInputs(services={ip_address(address): [OPEN] for address in backends})
     steps = {"portmap": lambda: open_host_port(network, tmp_path), "weaveipam": lambda: keep(one, needs)}
     for step in order:
         steps.get(step, proxy)()
@@ -293,12 +293,12 @@ def test_host_port_exemptions_follow_the_services(network: Network) -> None:
     """Host port exemptions replace those of an earlier process, and return to the top of the chain."""
     one, out = network.one, io.StringIO()
     firewall = Firewall(masquerade=False, forward_accept=False, log=PlainLog("json", Level.WARNING, out))
-    needs = Needs(services={ip_address("192.0.2.2"): [OPEN]})
-    keep(one, Needs(services={ip_address("192.0.2.1"): [OPEN]}))
-    within(one, lambda: firewall.keep(needs))
+    needs = FirewallInputs(services={ip_address("192.0.2.2"): [OPEN]})
+    keep(one, FirewallInputs(services={ip_address("192.0.2.1"): [OPEN]}))
+    within(one, lambda: firewall.reconcile(needs))
     network.rule(one, 4, "-t nat -I CNI-HOSTPORT-DNAT -d 192.0.2.9 -j ACCEPT")
 
-    within(one, lambda: firewall.keep(needs))
+    within(one, lambda: firewall.reconcile(needs))
 
     listed = within(one, lambda: network.iptables.run(4, ["-t", "nat", "-S", "CNI-HOSTPORT-DNAT"])) or ""
     assert ["192.0.2.2/32", "192.0.2.9/32"] == [line.split()[3] for line in listed.splitlines()[1:]]

@@ -19,7 +19,7 @@ from simulations.testbeds.hosts.segments import Segments
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.check.findings import findings_of
-from weaveipam.routing.firewall import Firewall, Needs, remove_rules
+from weaveipam.routing.firewall import Firewall, FirewallInputs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables, of_host
 from weaveipam.routing.masquerade import masquerade_chain
 from weaveipam.system.log import PlainLog
@@ -44,18 +44,18 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
         Iptables(variant).restore(4, "*mangle\n:KUBE-KUBELET-CANARY - [0:0]\nCOMMIT\n")
         assert of_host().variant == variant
         firewall = Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, out))
-        firewall.keep(Needs(PODS))
+        firewall.reconcile(FirewallInputs(PODS))
         whole = saved(variant)
-        firewall.keep(Needs(PODS))
+        firewall.reconcile(FirewallInputs(PODS))
         assert saved(variant) == whole
         assert whole.count("-A WEAVEIPAM-MASQ -s") == 3
         Iptables(variant).run(4, ["-t", "nat", "-F", "POSTROUTING"])
         Iptables(variant).run(6, ["-F", "WEAVEIPAM-FORWARD"])
         assert saved(variant) != whole
-        firewall.keep(Needs(PODS))
+        firewall.reconcile(FirewallInputs(PODS))
         assert saved(variant) == whole
-        Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, out)).keep(
-            Needs(PODS)
+        Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, out)).reconcile(
+            FirewallInputs(PODS)
         )
         assert saved(variant) == whole
         assert remove_rules() == ["WEAVEIPAM-MASQ", "WEAVEIPAM-FROM-NODE", "WEAVEIPAM-FORWARD"] * 2
@@ -77,12 +77,12 @@ def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
     address = ip_address("192.0.2.200")
 
     def change() -> None:
-        firewall.keep(Needs(services={}, moved={address: ip_address("fd30::2")}))
+        firewall.reconcile(FirewallInputs(services={}, moved={address: ip_address("fd30::2")}))
         assert ["connections-not-passed"] == [report.event for report in log.standing()]
         assert [] == findings_of(log.standing())
-        firewall.keep(Needs(services={}, moved={address: ip_address("172.30.0.2")}))
+        firewall.reconcile(FirewallInputs(services={}, moved={address: ip_address("172.30.0.2")}))
         assert "WEAVEIPAM-MOVED" in of_host().save(4)
-        firewall.keep(Needs(services={}))
+        firewall.reconcile(FirewallInputs(services={}))
         assert "WEAVEIPAM-MOVED" not in of_host().save(4)
 
     within(host, change)
@@ -102,7 +102,7 @@ def test_two_nodes_do_not_pass_a_packet_for_ever(segments: Segments, host: str, 
         firewall = Firewall(
             masquerade=False, forward_accept=False, log=PlainLog("json", Level.INFO, io.StringIO())
         )
-        within(node, lambda: firewall.keep(Needs(services={}, moved={address: nodes[node]})))
+        within(node, lambda: firewall.reconcile(FirewallInputs(services={}, moved={address: nodes[node]})))
 
     def send() -> None:
         family = socket.AF_INET6 if ":" in start else socket.AF_INET
@@ -127,16 +127,16 @@ def test_rules_go_with_what_asked_for_them(host: str) -> None:
     log = PlainLog("json", Level.INFO, io.StringIO())
 
     def change() -> None:
-        Firewall(masquerade=True, forward_accept=True, log=log).keep(Needs(PODS))
+        Firewall(masquerade=True, forward_accept=True, log=log).reconcile(FirewallInputs(PODS))
         firewall = Firewall(masquerade=False, forward_accept=True, log=log)
-        firewall.keep(Needs([]))
+        firewall.reconcile(FirewallInputs([]))
         assert "WEAVEIPAM-MASQ" in saved("nft"), "no pool is known yet"
-        firewall.keep(Needs(PODS))
+        firewall.reconcile(FirewallInputs(PODS))
         assert "WEAVEIPAM-MASQ" not in saved("nft")
         assert "fd00:32::/64" in saved("nft")
-        firewall.keep(Needs(PODS[:1]))
+        firewall.reconcile(FirewallInputs(PODS[:1]))
         assert "fd00:32::/64" not in saved("nft")
-        firewall.keep(Needs(PODS))
+        firewall.reconcile(FirewallInputs(PODS))
         assert "fd00:32::/64" in saved("nft")
 
     within(host, change)
@@ -150,9 +150,9 @@ def test_rules_of_others_may_say_anything(host: str) -> None:
     def change() -> None:
         assert Iptables("legacy").run(4, arguments) is not None
         assert Iptables("nft").run(4, arguments) is not None
-        Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, io.StringIO())).keep(
-            Needs(PODS)
-        )
+        Firewall(
+            masquerade=True, forward_accept=True, log=PlainLog("json", Level.INFO, io.StringIO())
+        ).reconcile(FirewallInputs(PODS))
         assert remove_rules()
 
     within(host, change)
@@ -198,10 +198,10 @@ def test_the_setting_of_a_pool_overrides_that_of_the_node(host: str) -> None:
     )
 
     def change() -> None:
-        firewall.keep(Needs(PODS, masquerade={PODS[1]: True}))
+        firewall.reconcile(FirewallInputs(PODS, masquerade={PODS[1]: True}))
         (rule,) = (line for line in saved("nft").splitlines() if "MASQUERADE" in line and " -s " in line)
         assert "-s 10.40.0.0/24" in rule
-        firewall.keep(Needs(PODS))
+        firewall.reconcile(FirewallInputs(PODS))
         assert "WEAVEIPAM-MASQ" not in saved("nft")
 
     within(host, change)

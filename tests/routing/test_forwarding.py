@@ -14,7 +14,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import UPLINK, Segments, set_sysctl
 from support.advertisements import advertise, advertised
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.forwarding import keep_forwarding
+from weaveipam.routing.forwarding import enable_forwarding
 from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.root
@@ -38,7 +38,7 @@ def keep(host: str, versions: set[int], uplink: str | None = None) -> list[str]:
     """Keeps forwarding on, and returns the events of the log."""
     stream = io.StringIO()
     log = PlainLog("json", Level.INFO, stream)
-    within(host, lambda: keep_forwarding(versions, [socket.if_nametoindex(uplink)] if uplink else [], log))
+    within(host, lambda: enable_forwarding(versions, [socket.if_nametoindex(uplink)] if uplink else [], log))
     return [json.loads(line)["event"] for line in stream.getvalue().splitlines()]
 
 

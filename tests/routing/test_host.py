@@ -21,7 +21,7 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import Pods
 from weaveipam.routing.cleanup import undo
 from weaveipam.routing.host import Host
-from weaveipam.routing.model import Address, Piece, RoutedPool, View
+from weaveipam.routing.model import Address, MemberRange, RoutedPool, View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.route_table import MAIN_TABLE, RouteMark, read_routes
 from weaveipam.routing.tunnel import find_device
@@ -47,7 +47,7 @@ VIEW = View(
     pools=(RoutedPool("pods", (ip_network("10.32.0.0/24"),)),),
     unrouted={},
     nodes=NODES,
-    owned=tuple(Piece(Family.V4, parse_cidr(text)[1], name) for text, name in OWNED.items()),
+    owned=tuple(MemberRange(Family.V4, parse_cidr(text)[1], name) for text, name in OWNED.items()),
     lent=(),
 )
 
@@ -68,7 +68,7 @@ class Kernel:
             with Netlink() as netlink:
                 log = PlainLog("json", Level.INFO, self.log)
                 host = Host(config, netlink, log)
-                self.unrouted = host.follow(view, {4: ip_address("10.32.0.9")}, "a test").unrouted
+                self.unrouted = host.reconcile(view, {4: ip_address("10.32.0.9")}, "a test").unrouted
                 tunnel = find_device(netlink)
                 mark = RouteMark(config.protocol, config.metric, MAIN_TABLE)
                 found = {
@@ -105,7 +105,7 @@ def test_the_node_has_an_address_of_a_named_pool(kernel: Kernel) -> None:
     def needed(*pools: str) -> Mapping[int, str]:
         with Netlink() as netlink:
             host = Host(RoutesConfig(pools=pools), netlink, PlainLog("json", Level.INFO, kernel.log))
-            return host.follow(view, {}, "a test").sources
+            return host.reconcile(view, {}, "a test").sources
 
     assert kernel.run(lambda: needed("pods", "*")) == {4: "pods"}
     assert kernel.run(lambda: needed("*")) == {4: "new"}
@@ -196,7 +196,7 @@ def test_pods_keep_their_mtu_while_a_node_has_no_address(kernel: Kernel) -> None
             found = []
             for change in ("link set eth0 mtu 1400", "addr flush dev eth0"):
                 subprocess.run(["ip", *change.split()], check=True)
-                found.append(host.follow(VIEW, {}, "a test").mtu)
+                found.append(host.reconcile(VIEW, {}, "a test").mtu)
             return found
 
     assert kernel.run(job) == [1350, 1350]
@@ -235,7 +235,7 @@ def test_no_node_counts_as_a_pod(host: str) -> None:
 
     def job() -> None:
         with Netlink() as netlink:
-            follow = Host(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO())).follow
+            follow = Host(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO())).reconcile
             assert follow(VIEW, {}, "a test").pods == Pods(VIEW.pools[0].prefixes, by_device=True)
             inside = replace(VIEW, nodes={**NODES, "far": ip_address("10.32.0.200")})
             assert follow(inside, {}, "a test").pods.prefixes == ()
@@ -269,7 +269,7 @@ def test_the_node_takes_no_address_of_a_range_that_drains(kernel: Kernel) -> Non
     def needed(sources: dict[int, Address], *others: RoutedPool) -> Mapping[int, str]:
         with Netlink() as netlink:
             host = Host(RoutesConfig(pools=("pods", "*")), netlink, PlainLog("json", Level.INFO, kernel.log))
-            return host.follow(replace(VIEW, pools=(draining, *others)), sources, "a test").sources
+            return host.reconcile(replace(VIEW, pools=(draining, *others)), sources, "a test").sources
 
     own = {4: ip_address("10.32.0.5")}
     assert kernel.run(lambda: needed({})) == {}

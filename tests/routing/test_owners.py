@@ -61,11 +61,11 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
     answers.start()
     wait(lambda: answers.view is not None and answers.view.known and answers.view.ready)
     assert woken.is_set()
-    assert not answers.trouble
+    assert not answers.why_stale
 
     before = answers.view
     end()
-    wait(lambda: answers.trouble)
+    wait(lambda: answers.why_stale)
     assert answers.view == before
     assert json.loads(out.getvalue().splitlines()[-1])["event"] == "daemon-away"
 
@@ -116,26 +116,26 @@ def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callab
     wait(lambda: Path(daemon[0]).exists())
     sources = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     sources.start({})
-    sources.want("n1", {4: "p"})
+    sources.set_desired("n1", {4: "p"})
     wait(lambda: sources.addresses)
     held = Transport(daemon[0]).ask("GET", "/v1/allocations")
     assert [(allocation["key"], allocation["durable"]) for allocation in held] == [(key_of("n1", 4), True)]
 
     forks.run("--socket", daemon[0], "pool", "create", "q", "--range", "10.40.0.0/24").check_returncode()
-    sources.want("n1", {4: "q"})
+    sources.set_desired("n1", {4: "q"})
     wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.40.0."))
-    sources.want("n1", {4: "p"})
+    sources.set_desired("n1", {4: "p"})
     wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.32.0."))
 
     before = sources.addresses
     client.release(key_of("n1", 4))  # as the controller does before it removes a range
-    sources.want("n1", {4: "p"}, [RoutedPool("p", ())])
+    sources.set_desired("n1", {4: "p"}, [RoutedPool("p", ())])
     wait(lambda: sources.addresses != before)
 
     again = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     again.start(sources.addresses)
-    again.want("n1", {4: "p"})
-    again.want("n1", {})
+    again.set_desired("n1", {4: "p"})
+    again.set_desired("n1", {})
     wait(lambda: not again.addresses)
     assert Transport(daemon[0]).ask("GET", "/v1/allocations") == []
 

@@ -13,7 +13,7 @@ import pytest
 from ring.address import Family, Range, blocks, parse_cidr
 from ring.changes import divide
 from ring.ring import Peer
-from weaveipam.routing.model import Address, NodeRoute, Piece, RoutedPool, View
+from weaveipam.routing.model import Address, MemberRange, NodeRoute, RoutedPool, View
 from weaveipam.routing.plan import changes, plan_routes
 from weaveipam.routing.prefixes import prefix_of, range_of
 
@@ -75,9 +75,9 @@ def _view(rng: Random) -> View:
         for at in whole:
             place = Range(FIRST[family] + at, FIRST[family] + at + 1)
             if (owner := owners[at]) is not None:
-                owned.append(Piece(family, place, owner))
+                owned.append(MemberRange(family, place, owner))
             if owner == "me" and (holder := holders[at]) not in (None, "me"):
-                lent.append(Piece(family, place, holder))
+                lent.append(MemberRange(family, place, holder))
     return View(
         version="1",
         name="me",
@@ -172,7 +172,7 @@ def _shared(pool: str, count: int, *, owned: bool = True) -> View:
         pools=(RoutedPool("p", (prefix_of(family, whole),)),),
         unrouted={},
         nodes={peer.name: IPv4Address("192.0.2.10") + number for number, peer in enumerate(peers, 1)},
-        owned=tuple(Piece(family, Range(run.start, run.stop), run.owner.name) for run in runs),
+        owned=tuple(MemberRange(family, Range(run.start, run.stop), run.owner.name) for run in runs),
         lent=(),
     )
 

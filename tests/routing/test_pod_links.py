@@ -9,7 +9,7 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.pod_links import Part, pod_device, read_parts
+from weaveipam.routing.pod_links import LinkPart, pod_device, read_parts
 
 pytestmark = pytest.mark.root
 
@@ -20,9 +20,9 @@ def test_a_part_that_is_added_is_read(host: str, address: str, *, is_route: bool
     """An added route or address is read back on any device, but the host's uplink is not a pod's device."""
 
     def add_and_read() -> None:
-        part = Part(socket.if_nametoindex("eth0"), ip_address(address), is_route)
+        part = LinkPart(socket.if_nametoindex("eth0"), ip_address(address), is_route)
         with Netlink() as netlink:
-            netlink.demand(part.request())
+            netlink.apply(part.request())
             assert [part] == read_parts(netlink)
         assert pod_device(part.device) is None
 

@@ -42,7 +42,7 @@ class Node:
     def restart(self) -> None:
         """Starts over as a new process does."""
         self.pods = PodRoutes(str(self.directory / "api.sock"), PlainLog("json", Level.INFO, io.StringIO()))
-        self.pods.follow(PREFIXES)
+        self.pods.set_prefixes(PREFIXES)
 
     def ip(self, *commands: str) -> str:
         """Runs commands of `ip` on the host."""
@@ -60,11 +60,11 @@ class Node:
             f"route replace fd00:32::7 dev {device}",
         )
 
-    def keep(self, now: float = 0.0) -> dict[str, str]:
+    def reconcile(self, now: float = 0.0) -> dict[str, str]:
         """Does the work that the kernel's events ask for. Returns the device of each route to a pod."""
         self.events.consume(())
         if now >= self.pods.due_at:
-            within(self.namespace, lambda: self.pods.keep(self.netlink, now))
+            within(self.namespace, lambda: self.pods.reconcile(self.netlink, now))
         rows = [line.split() for line in self.ip("route show table all type unicast").splitlines()]
         return {row[0]: row[2] for row in rows if row[0].endswith("7")}
 
@@ -100,11 +100,11 @@ def node(host: str, tmp_path: Path) -> Iterator[Node]:
 )
 def test_what_is_deleted_comes_back(node: Node, commands: list[str]) -> None:
     """A deleted route or address is restored on the kernel's event. Without an event, nothing is due."""
-    node.keep()
+    node.reconcile()
     assert math.inf == node.pods.due_at
     node.ip(*commands)
 
-    assert node.keep() == BOTH
+    assert node.reconcile() == BOTH
     assert 2 == node.ip("address show dev veth1").count("scope global")
     assert [] == node.findings(REPORT_DELAY_S)
 
@@ -113,18 +113,18 @@ def test_a_route_that_is_deleted_at_once_comes_back(node: Node) -> None:
     """A route that is deleted before it was ever read is restored, because the kernel's events show it."""
     node.ip("route del 10.32.0.7")
 
-    assert node.keep() == BOTH
+    assert node.reconcile() == BOTH
 
 
 def test_the_next_process_restores_without_the_daemon(node: Node) -> None:
     """A new process restores routes without the daemon, although it knows no pools yet."""
-    node.keep()
+    node.reconcile()
     node.ip("route del 10.32.0.7", "route del fd00:32::7")
     node.events.consume(())
     node.restart()
-    node.pods.follow(())
+    node.pods.set_prefixes(())
 
-    assert node.keep() == BOTH
+    assert node.reconcile() == BOTH
 
 
 def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:
@@ -133,33 +133,33 @@ def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:
 
     The file of known routes can survive a reboot.
     """
-    node.keep()
+    node.reconcile()
     index = node.ip("link show veth1").partition(":")[0]
     node.ip("link del veth1", f"link add veth2 index {index} up type veth peer name other")
     node.events.consume(())
     node.restart()
 
-    assert {} == node.keep()
+    assert {} == node.reconcile()
     assert [] == node.findings(REPORT_DELAY_S)
 
 
 def test_an_address_stays_with_its_last_pod(node: Node) -> None:
     """A pod that was never deleted does not get the route when the next pod with its address ends."""
-    node.keep()
+    node.reconcile()
     node.connect("veth2")
-    assert {"veth2"} == set(node.keep().values())
+    assert {"veth2"} == set(node.reconcile().values())
     node.ip("link del veth2")
 
-    assert {} == node.keep()
+    assert {} == node.reconcile()
 
 
 def test_routes_of_others_are_left_alone(node: Node) -> None:
     """Routes outside the pools or on other devices are not restored, and one that replaces ours stays."""
     node.ip("route add 10.99.0.7 dev veth1", "route add 10.32.0.77 dev eth0")
-    node.keep()
+    node.reconcile()
     node.ip("route del 10.99.0.7", "route del 10.32.0.77", "route replace 10.32.0.7 dev eth0 proto static")
 
-    assert BOTH | {"10.32.0.7": "eth0"} == node.keep()
+    assert BOTH | {"10.32.0.7": "eth0"} == node.reconcile()
     assert [] == node.findings(REPORT_DELAY_S)
 
 
@@ -167,11 +167,11 @@ def test_a_deletion_that_recurs_is_a_finding(node: Node) -> None:
     """Repeated deletions are a finding for some minutes, and cannot keep the process busy."""
     for now in (0, RECURRENCE_WINDOW_S):
         node.ip("route del 10.32.0.7")
-        assert (BOTH, []) == (node.keep(now), node.findings(now))
+        assert (BOTH, []) == (node.reconcile(now), node.findings(now))
     node.ip("route del 10.32.0.7")
-    assert node.keep(RECURRENCE_WINDOW_S) != BOTH
+    assert node.reconcile(RECURRENCE_WINDOW_S) != BOTH
 
-    assert node.keep(RECURRENCE_WINDOW_S + PAUSE_S) == BOTH
+    assert node.reconcile(RECURRENCE_WINDOW_S + PAUSE_S) == BOTH
     (finding,) = node.findings(RECURRENCE_WINDOW_S + FINDING_TTL_S)
     assert finding.startswith("pod-routes-deleted: ")
     assert [] == node.findings(RECURRENCE_WINDOW_S + PAUSE_S + FINDING_TTL_S)
@@ -179,14 +179,14 @@ def test_a_deletion_that_recurs_is_a_finding(node: Node) -> None:
 
 def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
     """A pod's device that stays down is a finding with the command that fixes it, until it is up again."""
-    node.keep()
+    node.reconcile()
     node.ip("link set veth1 down")
-    node.keep()
+    node.reconcile()
     assert [] == node.findings(0)
     assert {"ip link set veth1 up"} == {text.partition("Run: ")[2] for text in node.findings(REPORT_DELAY_S)}
 
     node.ip("link set veth1 up")
-    assert node.keep(REPORT_DELAY_S) == BOTH
+    assert node.reconcile(REPORT_DELAY_S) == BOTH
     assert not any(text.startswith("pod-cut-off") for text in node.findings(2 * REPORT_DELAY_S))
 
 
@@ -196,7 +196,7 @@ def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
     node.events.consume(())
     (node.directory / NAME).write_text("[[1")
     node.restart()
-    node.keep()
+    node.reconcile()
 
     (finding,) = node.findings(REPORT_DELAY_S)
     assert finding.startswith("pod-cut-off: the pod behind veth1 has no IPv6 route")

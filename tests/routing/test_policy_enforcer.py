@@ -20,7 +20,7 @@ from simulations.testbeds.hosts.segments import Segments
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.chains import FORWARD, Pods, Port
-from weaveipam.routing.firewall import Firewall, Needs, remove_rules
+from weaveipam.routing.firewall import Firewall, FirewallInputs, remove_rules
 from weaveipam.routing.iptables import VARIANTS, Iptables
 from weaveipam.system.log import PlainLog
 
@@ -35,7 +35,7 @@ pytestmark = [
 ALLOWED, DENIED = 8080, 8081
 SERVERS = {4: "172.30.1.1", 6: "fd30:1::1"}
 PREFIXES = (ip_network("172.30.0.0/16"), ip_network("fd30::/16"))
-NEEDS = Needs(
+NEEDS = FirewallInputs(
     PREFIXES,
     Pods(PREFIXES, by_device=True),
     closed=(Port("tcp", 6783),),
@@ -72,7 +72,7 @@ def test_denied_connections_stay_denied(segments: Segments, variant: str, *, is_
 
     def start_routes() -> None:
         log = PlainLog("json", Level.INFO, io.StringIO())
-        within(node, lambda: Firewall(masquerade=True, forward_accept=True, log=log).keep(NEEDS))
+        within(node, lambda: Firewall(masquerade=True, forward_accept=True, log=log).reconcile(NEEDS))
         assert [] == list(log.standing())
 
     def start_enforcer() -> None:

@@ -34,9 +34,9 @@ def test_a_route_is_read_as_it_was_set(host: str, text: str) -> None:
         found = []
         with Netlink() as netlink:
             for hop in hops:
-                netlink.demand(set_route(prefix, hop, MARK))
+                netlink.apply(set_route(prefix, hop, MARK))
                 found.append(read_routes(netlink, MARK, 0))
-            netlink.demand(delete_route(prefix, MARK))
+            netlink.apply(delete_route(prefix, MARK))
             return [*found, read_routes(netlink, MARK, 0)]
 
     assert within(host, change) == [*([KernelRoute(prefix, MARK.metric, hop)] for hop in hops), []]

@@ -38,9 +38,9 @@ def test_routes_become_those_wanted(host: str) -> None:
             log = PlainLog("json", Level.INFO, out)
             old, new = (RouteTable(netlink, RouteMark(87, metric, 100_000), log) for metric in (50, 60))
             hop = lambda route: Hop(route.node)  # noqa: E731 - of a route without a tunnel
-            assert old.settle(old.read(), [LOST], hop, "a test") == 0
+            assert old.reconcile(old.read(), [LOST], hop, "a test") == 0
             for wanted, refused in (([NEAR, LOST, NOWHERE], 1), ([NEAR], 0), ([NEAR], 0), ([], 0)):
-                assert new.settle(new.read(), wanted, hop, "a test") == refused
+                assert new.reconcile(new.read(), wanted, hop, "a test") == refused
                 found.append(new.read())
         return found
 

@@ -15,9 +15,9 @@ from weaveipam.routing.route_table import MAIN_TABLE, KernelRoute, RouteMark, re
 from weaveipam.routing.tunnel import (
     TunnelPlan,
     delete_device,
+    ensure_device,
     find_device,
-    keep_addresses,
-    keep_device,
+    sync_addresses,
     tunnel_addresses,
 )
 from weaveipam.routing.tunnel_peers import TunnelPeers, hop_through, mac_of
@@ -40,8 +40,8 @@ def test_the_device_is_made_once(host: str) -> None:
 
     def change() -> list[tuple[int, str]]:
         with Netlink() as netlink:
-            first = keep_device(netlink, PLAN)
-            again = keep_device(netlink, PLAN)
+            first = ensure_device(netlink, PLAN)
+            again = ensure_device(netlink, PLAN)
             return [first, again]
 
     (index, done), again = within(host, change)
@@ -57,9 +57,9 @@ def test_no_device_is_left_without_its_port(host: str) -> None:
             with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
                 other.bind(("0.0.0.0", PLAN.port))  # noqa: S104 - in a separate network namespace
                 with pytest.raises(OSError, match="Address already in use"):
-                    keep_device(netlink, PLAN)
+                    ensure_device(netlink, PLAN)
             assert find_device(netlink) == 0
-            assert keep_device(netlink, PLAN)[1] == "created"
+            assert ensure_device(netlink, PLAN)[1] == "created"
 
     within(host, change)
 
@@ -74,17 +74,17 @@ def test_a_route_through_the_tunnel_is_read_as_it_was_set(host: str, text: str, 
 
     def change() -> None:
         with Netlink() as netlink:
-            device, _ = keep_device(netlink, plan)
-            keep_addresses(netlink, device, sources.values())
+            device, _ = ensure_device(netlink, plan)
+            sync_addresses(netlink, device, sources.values())
             assert tunnel_addresses(netlink, device) == set(sources.values())
             remotes = TunnelPeers(netlink, device, plan.node.version)
-            assert remotes.keep({plan.node + 3}, keep_others=False) > 0
-            assert remotes.keep(nodes, keep_others=False) > 0
+            assert remotes.reconcile({plan.node + 3}, keep_others=False) > 0
+            assert remotes.reconcile(nodes, keep_others=False) > 0
             remotes = TunnelPeers(netlink, device, plan.node.version)
-            assert remotes.keep(nodes, keep_others=False) == 0
+            assert remotes.reconcile(nodes, keep_others=False) == 0
             for node in nodes:
                 hop = hop_through(device, node, prefix.version, sources[prefix.version])
-                netlink.demand(set_route(prefix, hop, MARK))
+                netlink.apply(set_route(prefix, hop, MARK))
                 assert read_routes(netlink, MARK, device) == [KernelRoute(prefix, MARK.metric, hop)]
                 assert hop.gateway is not None
                 assert remotes.node_behind(hop.gateway) == node
@@ -107,10 +107,10 @@ def test_no_two_nodes_share_a_gateway(host: str) -> None:
 
     def change() -> None:
         with Netlink() as netlink:
-            device, _ = keep_device(netlink, replace(PLANS[1], mtu=1200))
-            TunnelPeers(netlink, device, 6, has_ipv6=False).keep(nodes, keep_others=False)
+            device, _ = ensure_device(netlink, replace(PLANS[1], mtu=1200))
+            TunnelPeers(netlink, device, 6, has_ipv6=False).reconcile(nodes, keep_others=False)
             remotes = TunnelPeers(netlink, device, 6, has_ipv6=False)
-            assert remotes.keep(reversed(nodes), keep_others=False) == 0
+            assert remotes.reconcile(reversed(nodes), keep_others=False) == 0
             assert [remotes.node_behind(remotes.ipv4_gateway(node)) for node in nodes] == nodes
 
     within(host, change)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ring.address import Family, Range
-from weaveipam.routing.model import Piece, RoutedPool
+from weaveipam.routing.model import MemberRange, RoutedPool
 from weaveipam.routing.owners import names, read
 
 V4, V6 = Family
@@ -47,12 +47,12 @@ def test_an_answer_is_read(document: Any) -> None:
     hosts = {"a": ip_address("192.0.2.1"), "b": None, "c": ip_address("2001:db8::1"), "d": None}
     assert hosts == view.nodes
     assert view.owned == (
-        Piece(V4, Range(FIRST, FIRST + 3), "a"),
-        Piece(V4, Range(FIRST + 3, FIRST + 4), "d"),
-        Piece(V4, Range(FIRST + 4, FIRST + 6), "b"),
-        Piece(V6, Range(0xFD << 120, (0xFD << 120) + 4), "b"),
+        MemberRange(V4, Range(FIRST, FIRST + 3), "a"),
+        MemberRange(V4, Range(FIRST + 3, FIRST + 4), "d"),
+        MemberRange(V4, Range(FIRST + 4, FIRST + 6), "b"),
+        MemberRange(V6, Range(0xFD << 120, (0xFD << 120) + 4), "b"),
     )
-    assert (Piece(V4, Range(FIRST + 2, FIRST + 3), "c"),) == view.lent
+    assert (MemberRange(V4, Range(FIRST + 2, FIRST + 3), "c"),) == view.lent
 
 
 def test_hosts_that_are_names_have_to_be_resolved(document: Any) -> None:

@@ -114,13 +114,13 @@ async def _sync_once(synchronizer: Synchronizer) -> None:
 
 async def _sync_continuously(synchronizer: Synchronizer, config: NetBoxConfig) -> None:
     """Synchronizes until the process is stopped, and serves metrics if an HTTP address is configured."""
-    from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - slow to import
+    from weaveipam.integrations.netbox.metrics import serve_metrics  # noqa: PLC0415 - slow to import
     from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - slow to import
 
     async with AsyncExitStack() as stack:
         if config.http is not None:
             try:
-                await stack.enter_async_context(serving(synchronizer, *config.http))
+                await stack.enter_async_context(serve_metrics(synchronizer, *config.http))
             except OSError as error:
                 raise Failure(f"cannot listen at port {config.http[1]}: {error.strerror}") from None
         await until_stopped(synchronizer.run())

@@ -65,7 +65,7 @@ class ExternalIpam(ABC):
     """Whether `holders` is supported, which lets the controller catch up on missed releases."""
 
     @abstractmethod
-    async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
+    async def allocate(self, request: AddressRequest) -> Sequence[str]:
         """
         Allocates the requested addresses, and returns them without prefix lengths.
 

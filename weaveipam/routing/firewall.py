@@ -36,7 +36,7 @@ from weaveipam.routing.model import Address, Prefix
 from weaveipam.system.log import PlainLog
 
 
-class Needs(NamedTuple):
+class FirewallInputs(NamedTuple):
     """The inputs from which the firewall rules are built."""
 
     prefixes: Collection[Prefix] = ()
@@ -77,7 +77,7 @@ class Firewall:
         self._iptables: Iptables | None = None
         self._known_absent: set[tuple[int, str]] = set()
         """The IP version and name of each unwanted chain that is known to be absent."""
-        self._last_applied: tuple[Needs, int | None] | None = None
+        self._last_applied: tuple[FirewallInputs, int | None] | None = None
         """
         The last inputs that were fully applied, and the nftables generation just before they were applied.
 
@@ -86,13 +86,13 @@ class Firewall:
         does not use the `nft` variant.
         """
 
-    def keep(self, needs: Needs) -> None:
+    def reconcile(self, inputs: FirewallInputs) -> None:
         """
-        Reconciles the chains with `needs`, and rewrites only those that are missing or have changed.
+        Reconciles the chains with `inputs`, and rewrites only those that are missing or have changed.
 
         Rules that an earlier process left behind stay until it is known whether they are needed.
         """
-        current = needs, generation()
+        current = inputs, generation()
         # Running iptables for every chain would account for a third of an idle node's CPU time.
         if current == self._last_applied:
             return
@@ -100,11 +100,11 @@ class Firewall:
         decidable = {
             name
             for name in PARENTS
-            if (needs.services is not None if name in {SERVICES, HOST_PORTS, MOVED} else needs.prefixes)
+            if (inputs.services is not None if name in {SERVICES, HOST_PORTS, MOVED} else inputs.prefixes)
         }
         errors, handover_warning = [], None
         for version in PROGRAMS:
-            chains = self._desired_chains(version, needs)
+            chains = self._desired_chains(version, inputs)
             for chain in chains:
                 try:
                     self._ensure_chain(chain)
@@ -121,21 +121,21 @@ class Firewall:
         has_generation = self._iptables == Iptables("nft") and current[1] is not None
         self._last_applied = current if has_generation and not (errors or handover_warning) else None
 
-    def _desired_chains(self, version: int, needs: Needs) -> list[Chain]:
-        prefixes = [prefix for prefix in needs.prefixes if prefix.version == version]
-        masqueraded = {prefix: needs.masquerade.get(prefix, self._masquerade) for prefix in prefixes}
+    def _desired_chains(self, version: int, inputs: FirewallInputs) -> list[Chain]:
+        prefixes = [prefix for prefix in inputs.prefixes if prefix.version == version]
+        masqueraded = {prefix: inputs.masquerade.get(prefix, self._masquerade) for prefix in prefixes}
         chains = [masquerade_chain(masqueraded, self._masquerade_except)]
         # A host that needs none of the other rules might not have iptables installed.
-        if prefixes and (any(chains) or self._forward_accept or needs.closed):
-            chains.append(from_node_chain(prefixes, needs.node))
+        if prefixes and (any(chains) or self._forward_accept or inputs.closed):
+            chains.append(from_node_chain(prefixes, inputs.node))
         if prefixes and self._forward_accept:
             chains.append(forward_chain(prefixes))
         # Pods have link-local IPv6 addresses even if no pool has an IPv6 range.
-        if needs.closed and (prefixes or (needs.prefixes and has_ipv6())):
-            chains += node_chains(version, needs.pods, needs.closed)
-        chains.append(services_chain(version, needs.services or {}))
-        chains.append(host_ports_chain(version, needs.services or {}))
-        chains.append(moved_chain(version, needs.moved))
+        if inputs.closed and (prefixes or (inputs.prefixes and has_ipv6())):
+            chains += node_chains(version, inputs.pods, inputs.closed)
+        chains.append(services_chain(version, inputs.services or {}))
+        chains.append(host_ports_chain(version, inputs.services or {}))
+        chains.append(moved_chain(version, inputs.moved))
         return [chain for chain in chains if chain is not None]
 
     def _ensure_chain(self, chain: Chain) -> None:
@@ -148,7 +148,9 @@ class Firewall:
         self._iptables = of_host()
         _install_chain(self._iptables, chain)
         # Forget the listing of the chain's previous rules. The first two fields identify a chain.
-        self._listings = {known: text for known, text in self._listings.items() if known[:2] != chain[:2]}
+        self._listings = {
+            installed: text for installed, text in self._listings.items() if installed[:2] != chain[:2]
+        }
         self._listings[chain] = _list_chain(self._iptables, chain)
         self._log(
             Report.info(
@@ -182,19 +184,19 @@ def _remove_chain(version: int, name: str) -> bool:
     """Removes one of our chains from both iptables variants. Returns whether either variant had it."""
     table, parent = PARENTS[name]
     if name == HOST_PORTS:
-        found = [variant for variant in in_use() if _inlined_rules(variant, version, name)]
-        for iptables in found:
+        variants = [variant for variant in in_use() if _inlined_rules(variant, version, name)]
+        for iptables in variants:
             _install_inlined(iptables, Chain(version, name, ()))
             iptables.run(version, ["-t", table, "-X", parent])  # fails if another program uses the parent
-        return bool(found)
-    found = [
+        return bool(variants)
+    variants = [
         variant for variant in in_use() if variant.run(version, ["-t", table, "-n", "-L", name]) is not None
     ]
-    for iptables in found:
+    for iptables in variants:
         while iptables.run(version, ["-t", table, "-D", parent, "-j", name]) is not None:
             pass
         iptables.restore(version, f"*{table}\n:{name} - [0:0]\n-X {name}\nCOMMIT\n")
-    return bool(found)
+    return bool(variants)
 
 
 def _list_chain(iptables: Iptables, chain: Chain) -> str | None:

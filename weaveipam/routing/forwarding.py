@@ -26,7 +26,7 @@ _RTF_ADDRCONF = 0x40000
 """The flag of a route that was learned from a router advertisement."""
 
 
-def keep_forwarding(versions: Collection[int], uplinks: Collection[int], log: PlainLog) -> None:
+def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: PlainLog) -> None:
     """
     Enables forwarding where it is disabled, and never disables it. Logs the remedy if that fails.
 

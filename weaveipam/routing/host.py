@@ -26,7 +26,7 @@ from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.requests.routing import ALL
 from weaveipam.routing.chains import POD_DEVICES, Pods
-from weaveipam.routing.forwarding import keep_forwarding
+from weaveipam.routing.forwarding import enable_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
 from weaveipam.routing.model import Address, NodeRoute, Prefix, RoutedPool, View
 from weaveipam.routing.netlink import Netlink
@@ -37,9 +37,9 @@ from weaveipam.routing.tunnel import (
     OVERHEAD_BYTES,
     TunnelPlan,
     delete_device,
+    ensure_device,
     find_device,
-    keep_addresses,
-    keep_device,
+    sync_addresses,
     tunnel_addresses,
 )
 from weaveipam.routing.tunnel_choice import NextHops
@@ -86,21 +86,21 @@ class Host:
             )
         self._underlay_mtu = _DEFAULT_MTU
         """The MTU of the underlay. It keeps its last value while the node has no address."""
-        self._swept = False
+        self._leftovers_removed = False
         """Whether our leftover routes in other routing tables have been removed."""
         self._cached_plan: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
         """The view and the kernel routes from which the last plan was computed, followed by that plan."""
         self.services: Collection[Prefix] = ()
-        """The prefixes of this node's `remote` (BGP) Service addresses, which the next `follow` exports."""
+        """The prefixes of this node's `remote` (BGP) Service addresses, for `reconcile` to export."""
         self.devices: frozenset[int] = frozenset()
         """The indexes of the tunnel and the underlay devices. A change to any of them can remove routes."""
 
     def sources(self) -> dict[int, Address]:
         """Returns the addresses that the tunnel currently has, by IP version."""
-        present = tunnel_addresses(self._netlink, find_device(self._netlink))
-        return {address.version: address for address in present}
+        installed_routes = tunnel_addresses(self._netlink, find_device(self._netlink))
+        return {address.version: address for address in installed_routes}
 
-    def follow(self, view: View, sources: Mapping[int, Address], why: str) -> ReconcileResult:
+    def reconcile(self, view: View, sources: Mapping[int, Address], why: str) -> ReconcileResult:
         """
         Reconciles the tunnel, the routes and IP forwarding with a routing view.
 
@@ -112,26 +112,26 @@ class Host:
         Raises:
             OSError: a netlink request fails or times out, or the kernel rejects a change to the tunnel.
         """
-        own = self._config.node_address or view.nodes.get(view.name)
+        own_address = self._config.node_address or view.nodes.get(view.name)
         if not self._config.pod_network:
             self._export(replace(view, owned=()), why)
-            return ReconcileResult((), {}, {}, _DEFAULT_MTU, 0, Pods(), own)
+            return ReconcileResult((), {}, {}, _DEFAULT_MTU, 0, Pods(), own_address)
         tunnel = find_device(self._netlink)
-        underlay = read_underlay(self._netlink, own, tunnel)
+        underlay = read_underlay(self._netlink, own_address, tunnel)
         optional = {pool.name for pool in view.pools if self._may_lack_routes(pool)}
         view, overlaps = self._filter_routable(view, underlay)
         secondary_networks = optional.intersection(view.unrouted)
-        hops = NextHops(self._config.mode, underlay, own, sources)
-        others = {node for name, node in view.nodes.items() if node is not None and name != view.name}
-        uplinks = self._find_uplinks(underlay, own, others, tunnel)
-        far = hops.far(others, {prefix.version for pool in view.pools for prefix in pool.prefixes})
-        mtu = self._pod_mtu(own)
+        hops = NextHops(self._config.mode, underlay, own_address, sources)
+        other_nodes = {node for name, node in view.nodes.items() if node is not None and name != view.name}
+        uplinks = self._find_uplinks(underlay, own_address, other_nodes, tunnel)
+        far_nodes = hops.far(other_nodes, {prefix.version for pool in view.pools for prefix in pool.prefixes})
+        mtu = self._pod_mtu(own_address)
         # Routes to members whose address is unknown are kept, and they may need the tunnel.
-        needed = bool(far) or (tunnel > 0 and None in view.nodes.values())
+        needs_tunnel = bool(far_nodes) or (tunnel > 0 and None in view.nodes.values())
         tunnel_error = ""
-        if needed and own is not None and self._config.mode != "direct":
+        if needs_tunnel and own_address is not None and self._config.mode != "direct":
             try:
-                hops.tunnel = self._ensure_tunnel(view, own, mtu)
+                hops.tunnel = self._ensure_tunnel(view, own_address, mtu)
             except OSError as error:
                 if tunnel or error.errno == errno.EPERM:
                     raise  # leave the existing routes as they are
@@ -141,61 +141,62 @@ class Host:
             hops.sources = {version: source for version, source in sources.items() if version == Family.V4}
         self._report_pools(view.unrouted, overlaps, secondary_networks)
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
-        keep_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
-        if hops.tunnel and own is not None:
-            hops.remotes = TunnelPeers(self._netlink, hops.tunnel, own.version, has_ipv6=not no_ipv6)
-        refused = self._sync_routes(view, hops, far, why)
+        enable_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
+        if hops.tunnel and own_address is not None:
+            hops.peers = TunnelPeers(self._netlink, hops.tunnel, own_address.version, has_ipv6=not no_ipv6)
+        refused = self._sync_routes(view, hops, far_nodes, why)
         if tunnel and not hops.tunnel and delete_device(self._netlink):
             self._log(Report.info("tunnel-deleted", why="no node needs it any more"))
-        self._report_unreachable(far, hops, tunnel_error)
+        self._report_unreachable(far_nodes, hops, tunnel_error)
         self._export(view, why)
         self.devices = frozenset(
             {hops.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
         )
-        pods = _pod_criteria(prefixes, {own, *others}, uplinks)
-        source_pools = self._needed_sources(view, far, hops)
-        return ReconcileResult(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
+        pods = _pod_criteria(prefixes, {own_address, *other_nodes}, uplinks)
+        source_pools = self._needed_sources(view, far_nodes, hops)
+        return ReconcileResult(prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address)
 
-    def _sync_routes(self, view: View, hops: NextHops, far: frozenset[Address], why: str) -> int:
+    def _sync_routes(self, view: View, hops: NextHops, far_nodes: frozenset[Address], why: str) -> int:
         """Updates the routes and the tunnel's peers and addresses. Returns the number of rejected routes."""
-        remotes, sources = hops.remotes, hops.sources.values()
-        if remotes is not None:
+        peers, sources = hops.peers, hops.sources.values()
+        if peers is not None:
             # When an address is deleted, the kernel also deletes all routes that use it as their source. So
             # only add addresses here, and remove the old ones after the routes have been updated.
-            keep_addresses(
+            sync_addresses(
                 self._netlink, hops.tunnel, {*sources, *tunnel_addresses(self._netlink, hops.tunnel)}
             )
-            remotes.keep(far, keep_others=True)
-        present = self._table.read(hops.tunnel)
-        routes = self._plan_routes(view, present, remotes)
-        refused = self._table.settle(present, routes, hops.hop, why)
-        if remotes is not None:
+            peers.reconcile(far_nodes, keep_others=True)
+        installed_routes = self._table.read(hops.tunnel)
+        routes = self._plan_routes(view, installed_routes, peers)
+        refused = self._table.reconcile(installed_routes, routes, hops.hop, why)
+        if peers is not None:
             tunnelled = {route.node for route in routes if route.node is not None and hops.hop(route).device}
-            remotes.keep(far | tunnelled, keep_others=False)
-            keep_addresses(self._netlink, hops.tunnel, sources)
+            peers.reconcile(far_nodes | tunnelled, keep_others=False)
+            sync_addresses(self._netlink, hops.tunnel, sources)
         return refused
 
     def _plan_routes(
-        self, view: View, present: Sequence[KernelRoute], remotes: TunnelPeers | None
+        self, view: View, installed_routes: Sequence[KernelRoute], peers: TunnelPeers | None
     ) -> Collection[NodeRoute]:
         """Returns the routes that the host needs, and reuses the last plan if its inputs have not changed."""
-        if self._cached_plan is None or self._cached_plan[:2] != (view, present):
-            nodes = [_node_of(installed.hop, remotes) for installed in present]
+        if self._cached_plan is None or self._cached_plan[:2] != (view, installed_routes):
+            nodes = [_node_of(installed.hop, peers) for installed in installed_routes]
             before = [
-                NodeRoute(installed.prefix, node) for installed, node in zip(present, nodes, strict=True)
+                NodeRoute(installed.prefix, node)
+                for installed, node in zip(installed_routes, nodes, strict=True)
             ]
             gc.disable()  # otherwise the collector spends half of the time traversing the planner's trees
             try:
-                self._cached_plan = view, present, plan_routes(view, before)
+                self._cached_plan = view, installed_routes, plan_routes(view, before)
             finally:
                 gc.enable()
         return self._cached_plan[2]
 
     def _export(self, view: View, why: str) -> None:
         """Writes this node's own ranges and its Service prefixes to the table that a BGP daemon exports."""
-        if not self._swept:
-            self._sweep(why)
-            self._swept = True
+        if not self._leftovers_removed:
+            self._remove_leftovers(why)
+            self._leftovers_removed = True
         if self._exported is None:
             return
         owned = [
@@ -205,15 +206,15 @@ class Host:
             for block in blocks(piece.range)
         ]
         routes = dict.fromkeys([*owned, *(NodeRoute(prefix, None) for prefix in self.services)])
-        self._exported.settle(self._exported.read(), routes, lambda _: Hop(None), why)
+        self._exported.reconcile(self._exported.read(), routes, lambda _: Hop(None), why)
 
-    def _sweep(self, why: str) -> None:
+    def _remove_leftovers(self, why: str) -> None:
         """Removes our routes from tables that are no longer configured, so that no BGP daemon uses them."""
         for table in marked_tables(self._netlink, self._config.protocol):
             if table not in {MAIN_TABLE, self._config.export_table}:
                 mark = RouteMark(self._config.protocol, self._config.metric, table)
                 leftovers = RouteTable(self._netlink, mark, self._log)
-                leftovers.settle(leftovers.read(), (), lambda _: Hop(None), why)
+                leftovers.reconcile(leftovers.read(), (), lambda _: Hop(None), why)
 
     def _filter_routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
         """
@@ -272,23 +273,23 @@ class Host:
         self._log.update_all("pool", reports)
 
     def _find_uplinks(
-        self, underlay: Underlay, own: Address | None, others: Collection[Address], tunnel: int
+        self, underlay: Underlay, own_address: Address | None, other_nodes: Collection[Address], tunnel: int
     ) -> set[int]:
         """
         Returns the indexes of the devices that lead to other nodes or have this node's address.
 
         Also records the MTU of the underlay.
         """
-        device = None if own is None else underlay.device_of(own)
-        if own is None or device is None:
+        device = None if own_address is None else underlay.device_of(own_address)
+        if own_address is None or device is None:
             return set()
-        mtus = read_uplinks(self._netlink, own, device, others, tunnel)
+        mtus = read_uplinks(self._netlink, own_address, device, other_nodes, tunnel)
         # Prefer the MTU of the node's own link, so that one node behind a VPN with a small MTU does not
         # disable IPv6 for all pods.
         self._underlay_mtu = mtus.get(device) or min(mtus.values(), default=self._underlay_mtu)
         return {device, *mtus}
 
-    def _pod_mtu(self, own: Address | None) -> int:
+    def _pod_mtu(self, own_address: Address | None) -> int:
         """
         Returns the MTU for pods and the tunnel, in bytes.
 
@@ -297,19 +298,29 @@ class Host:
         """
         if self._config.mtu is not None:
             return self._config.mtu
-        overhead = 0 if self._config.mode == "direct" or own is None else OVERHEAD_BYTES[own.version]
+        overhead = (
+            0 if self._config.mode == "direct" or own_address is None else OVERHEAD_BYTES[own_address.version]
+        )
         return self._underlay_mtu - overhead
 
-    def _ensure_tunnel(self, view: View, own: Address, mtu: int) -> int:
+    def _ensure_tunnel(self, view: View, own_address: Address, mtu: int) -> int:
         """Creates or updates the tunnel device, and returns its index."""
-        known_as = view.nodes.get(view.name)
-        plan = TunnelPlan(node=own, known_as=known_as, mtu=mtu, vni=self._config.vni, port=self._config.port)
-        device, change = keep_device(self._netlink, plan)
+        advertised_address = view.nodes.get(view.name)
+        plan = TunnelPlan(
+            node=own_address,
+            advertised_address=advertised_address,
+            mtu=mtu,
+            vni=self._config.vni,
+            port=self._config.port,
+        )
+        device, change = ensure_device(self._netlink, plan)
         if change:
-            self._log(Report.info("tunnel-changed", what=change, node=str(own), port=plan.port, mtu=mtu))
+            self._log(
+                Report.info("tunnel-changed", what=change, node=str(own_address), port=plan.port, mtu=mtu)
+            )
         return device
 
-    def _needed_sources(self, view: View, far: Collection[Address], hops: NextHops) -> dict[int, str]:
+    def _needed_sources(self, view: View, far_nodes: Collection[Address], hops: NextHops) -> dict[int, str]:
         """
         Returns the pool that should supply this node's tunnel address, for each IP version that needs one.
 
@@ -318,25 +329,29 @@ class Host:
         if there is no other, and the node already has an address from that range.
         """
         named_first = sorted(view.pools, key=lambda pool: pool.name not in self._config.pools)
-        kept: dict[int, str] = {}
-        serving: dict[int, str] = {}
+        fallback_pools: dict[int, str] = {}
+        open_pools: dict[int, str] = {}
         if hops.tunnel:
             for pool in named_first:
                 for prefix in pool.prefixes:
                     if prefix not in pool.reserved:
-                        serving.setdefault(prefix.version, pool.name)
+                        open_pools.setdefault(prefix.version, pool.name)
                     elif any(source in prefix for source in hops.sources.values()):
-                        kept[prefix.version] = pool.name
-        return {version: name for version, name in (kept | serving).items() if hops.far(far, {version})}
+                        fallback_pools[prefix.version] = pool.name
+        return {
+            version: name
+            for version, name in (fallback_pools | open_pools).items()
+            if hops.far(far_nodes, {version})
+        }
 
-    def _report_unreachable(self, far: Collection[Address], hops: NextHops, tunnel_error: str) -> None:
+    def _report_unreachable(self, far_nodes: Collection[Address], hops: NextHops, tunnel_error: str) -> None:
         """
         Reports the nodes whose pods are unreachable, and the remedy.
 
         `tunnel_error` explains why the tunnel could not be created, and is empty if nothing failed.
         """
         report = None
-        unreachable = [node for node in far if not hops.reaches(node, node.version)]
+        unreachable = [node for node in far_nodes if not hops.reaches(node, node.version)]
         if unreachable:
             why = (
                 tunnel_error
@@ -372,6 +387,6 @@ def _pod_criteria(
     )
 
 
-def _node_of(hop: Hop, remotes: TunnelPeers | None) -> Address | None:
+def _node_of(hop: Hop, peers: TunnelPeers | None) -> Address | None:
     """Returns the address of the node that a next hop leads to, or None for an unreachable route."""
-    return hop.gateway if hop.gateway is None or remotes is None else remotes.node_behind(hop.gateway)
+    return hop.gateway if hop.gateway is None or peers is None else peers.node_behind(hop.gateway)

@@ -91,8 +91,8 @@ class Iptables:
 
 def installed() -> list[Iptables]:
     """Returns the variants that have their own binaries, or else the plain `iptables` as the only variant."""
-    found = [Iptables(variant) for variant in VARIANTS if shutil.which(f"{PROGRAMS[4]}-{variant}")]
-    return found or [Iptables("")]
+    variants = [Iptables(variant) for variant in VARIANTS if shutil.which(f"{PROGRAMS[4]}-{variant}")]
+    return variants or [Iptables("")]
 
 
 def in_use() -> list[Iptables]:
@@ -106,9 +106,9 @@ def in_use() -> list[Iptables]:
 
 def of_host() -> Iptables:
     """Returns the host's variant: the one that kubelet has marked, or else the one with more rules."""
-    found = installed()
-    if len(found) == 1:
-        return found[0]
+    variants = installed()
+    if len(variants) == 1:
+        return variants[0]
     used = in_use()
     for variant in used:
         if any(_KUBELET.search(variant.save(version, ["-t", "mangle"])) for version in PROGRAMS):

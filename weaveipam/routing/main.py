@@ -22,10 +22,10 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port
-from weaveipam.routing.check.inspection import HostInspector, Routed
+from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
 from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.check.server import remove_socket, serve
-from weaveipam.routing.firewall import Firewall, Needs
+from weaveipam.routing.firewall import Firewall, FirewallInputs
 from weaveipam.routing.host import Host, ReconcileResult
 from weaveipam.routing.kernel_events import RouteEvents
 from weaveipam.routing.model import View
@@ -91,11 +91,11 @@ class RoutesLoop:
         self._rules_due = threading.Event()
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
-        self._needs = Needs()
+        self._firewall_inputs = FirewallInputs()
         """The inputs for the firewall rules, except the Service addresses, which the announcer supplies."""
-        self._applied_needs: Needs | None = None
+        self._applied_inputs: FirewallInputs | None = None
         """
-        The needs that the firewall thread last applied or tried to apply, or None before its first round.
+        The inputs that the firewall thread last applied or tried to apply, or None before its first round.
         """
         self._route_rounds = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
@@ -141,14 +141,14 @@ class RoutesLoop:
             seen: View | None = None
             why = ""
             while not self._ended:
-                with self._route_rounds.one():
+                with self._route_rounds.track_round():
                     view = self._owners.view
                     if view is not None and view.known:
                         self._reconcile(host, view, why if view == seen else "the daemon reported a change")
                         seen = view
                     else:
                         why = "the daemon has not responded yet" if view is None else self._why_unknown(view)
-                        self._state.publish(State(ready=False, detail=self._owners.trouble or why))
+                        self._state.publish(State(ready=False, detail=self._owners.why_stale or why))
                 why = self._wait(netlink, events, host.devices)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
@@ -188,7 +188,7 @@ class RoutesLoop:
         """Reconciles the kernel with `view`, and passes the result to other threads and the state file."""
         host.services = self._announcer.exported
         try:
-            outcome = host.follow(view, self._tunnel_addresses.addresses, why)
+            outcome = host.reconcile(view, self._tunnel_addresses.addresses, why)
         except OSError as error:
             advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
             message = f"the kernel rejected a change: {error.strerror}{advice}"
@@ -196,8 +196,10 @@ class RoutesLoop:
             self._state.publish(State(ready=False, detail=message))
             return
         self._log.update("kernel", None)
-        self._pods.follow(outcome.prefixes)
-        self._tunnel_addresses.want(view.name, {} if view.state in _LEAVING else outcome.sources, view.pools)
+        self._pods.set_prefixes(outcome.prefixes)
+        self._tunnel_addresses.set_desired(
+            view.name, {} if view.state in _LEAVING else outcome.sources, view.pools
+        )
         masquerade = {
             prefix: pool.masquerade
             for pool in view.pools
@@ -205,12 +207,16 @@ class RoutesLoop:
             for prefix in pool.prefixes
         }
         closed = self._closed_ports()
-        needs = Needs(outcome.prefixes, outcome.pods, closed, masquerade=masquerade, node=outcome.node)
-        if needs != self._needs:
-            self._needs = needs
+        inputs = FirewallInputs(
+            outcome.prefixes, outcome.pods, closed, masquerade=masquerade, node=outcome.node
+        )
+        if inputs != self._firewall_inputs:
+            self._firewall_inputs = inputs
             self._rules_due.set()
-        if needs == self._applied_needs:
-            self._inspector.routed = Routed(view, outcome.prefixes, outcome.mtu, self._owners.gossip_ports)
+        if inputs == self._applied_inputs:
+            self._inspector.routed = AppliedRouting(
+                view, outcome.prefixes, outcome.mtu, self._owners.gossip_ports
+            )
         self._publish_state(view, outcome)
 
     def _closed_ports(self) -> frozenset[Port]:
@@ -229,7 +235,7 @@ class RoutesLoop:
             self._state.publish(
                 State(ready=False, detail=f"none of the pools can be routed. {'. '.join(reasons)}")
             )
-        elif self._applied_needs != self._needs:
+        elif self._applied_inputs != self._firewall_inputs:
             self._state.publish(State(ready=False, detail="the iptables rules are not set yet"))
         else:
             prefixes = tuple(map(str, outcome.prefixes))
@@ -256,12 +262,12 @@ class RoutesLoop:
         )
         while True:
             self._rules_due.clear()
-            with self._rule_rounds.one():
-                needs, services, moved = self._needs, self._announcer.ports, self._announcer.moved
-                firewall.keep(needs._replace(services=services, moved=moved))
+            with self._rule_rounds.track_round():
+                inputs, services, moved = self._firewall_inputs, self._announcer.ports, self._announcer.moved
+                firewall.reconcile(inputs._replace(services=services, moved=moved))
             self._announcer.applied_ports, self._announcer.applied_moved = services or {}, moved
-            if needs != self._applied_needs:
-                self._applied_needs = needs
+            if inputs != self._applied_inputs:
+                self._applied_inputs = inputs
                 self.wake()
             self._rules_due.wait(CHECK_S)
 
@@ -270,7 +276,7 @@ class RoutesLoop:
         deadline = time.monotonic() + CHECK_S
         while (now := time.monotonic()) < deadline:
             if now >= self._pods.due_at:
-                self._pods.keep(netlink, now)
+                self._pods.reconcile(netlink, now)
             remaining_s = min(deadline, self._pods.due_at) - now
             ready, _, _ = select.select([self._wake_reader.fileno(), events.fileno()], [], [], remaining_s)
             if self._wake_reader.fileno() in ready:

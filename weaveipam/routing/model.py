@@ -58,7 +58,7 @@ class RoutedPool(NamedTuple):
     """
 
 
-class Piece(NamedTuple):
+class MemberRange(NamedTuple):
     """A range of addresses that one node owns or uses."""
 
     family: Family
@@ -91,9 +91,9 @@ class View:
     """The reason why each of the other requested pools is not routed, by pool name."""
     nodes: Mapping[str, Address | None]
     """The underlay address of each member, including this node, by name. None if the address is unknown."""
-    owned: tuple[Piece, ...]
+    owned: tuple[MemberRange, ...]
     """The ranges of the pools, each with its owner. Addresses that are not listed have no owner."""
-    lent: tuple[Piece, ...]
+    lent: tuple[MemberRange, ...]
     """
     The addresses that are in use on a node other than their owner, each with the member that uses it.
 

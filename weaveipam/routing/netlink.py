@@ -124,7 +124,7 @@ class Netlink(socket.socket):
                 return entries
         raise OSError(errno.EAGAIN, "the kernel's tables change faster than they can be read")
 
-    def decoded(self, kind: int, payload: bytes) -> Any:
+    def decode(self, kind: int, payload: bytes) -> Any:
         """Decodes a payload of the message type `kind`, as returned by `read`, into a pyroute2 message."""
         message = _MESSAGES[kind](HEADER.pack(HEADER.size + len(payload), kind, 0, 0, 0) + payload)
         message.decode()
@@ -140,7 +140,7 @@ class Netlink(socket.socket):
         self.send(self._encode(request, 0))
         for kind, _, payload in self._responses():
             if kind != NLMSG_ERROR:
-                return self.decoded(kind, payload)
+                return self.decode(kind, payload)
             error = _parse_error(payload)
             if error is not None and error.errno not in {errno.ENODEV, errno.ENOENT}:
                 raise error
@@ -169,15 +169,15 @@ class Netlink(socket.socket):
             results += [responses[number] for number in sorted(responses)]
         return results
 
-    def demand(self, request: Request, harmless: int = 0) -> None:
+    def apply(self, request: Request, ignored_errno: int = 0) -> None:
         """
         Applies one change, which must succeed.
 
         Raises:
-            OSError: the kernel rejects the change with an errno other than `harmless`.
+            OSError: the kernel rejects the change with an errno other than `ignored_errno`.
         """
         error = self.change([request])[0]
-        if error is not None and error.errno != harmless:
+        if error is not None and error.errno != ignored_errno:
             raise error
 
     def _encode(self, request: Request, flags: int) -> bytes:
@@ -221,14 +221,14 @@ def attributes(entry: bytes, start: int) -> dict[int, bytes]:
 
     Use this for large dumps, because decoding with pyroute2 takes fifty times as long.
     """
-    found = {}
+    values = {}
     while start + _ATTRIBUTE.size <= len(entry):
         length, number = _ATTRIBUTE.unpack_from(entry, start)
         if length < _ATTRIBUTE.size:
             break
-        found[number & _ATTRIBUTE_TYPE_MASK] = entry[start + _ATTRIBUTE.size : start + length]
+        values[number & _ATTRIBUTE_TYPE_MASK] = entry[start + _ATTRIBUTE.size : start + length]
         start += length + -length % 4
-    return found
+    return values
 
 
 def _parse_error(payload: bytes) -> OSError | None:

@@ -19,7 +19,7 @@ from ring.address import Family, Range, blocks
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import Address, Piece, Prefix, RoutedPool, View
+from weaveipam.routing.model import Address, MemberRange, Prefix, RoutedPool, View
 from weaveipam.routing.prefixes import prefix_of
 from weaveipam.system.log import PlainLog
 
@@ -64,7 +64,7 @@ class OwnersWatch:
         """
         self._version = ""
         """The version of the last response, even if that response was not stored in `view`."""
-        self.trouble = "the daemon has not responded yet"
+        self.why_stale = "the daemon has not responded yet"
         """Why `view` may be out of date, or an empty string if it is current."""
         self.gossip_ports = frozenset({GOSSIP_PORT})
         """The gossip ports that the daemon listens on and advertises. They are updated before `view`."""
@@ -80,14 +80,15 @@ class OwnersWatch:
             try:
                 view = self._fetch_view()
             except (DaemonError, ValueError) as error:
-                self.trouble = str(error)
+                self.why_stale = str(error)
                 self._log.update(
-                    "daemon", Report.warning("daemon-away", why=self.trouble, routes="they stay as they are")
+                    "daemon",
+                    Report.warning("daemon-away", why=self.why_stale, routes="they stay as they are"),
                 )
                 time.sleep(_RETRY_DELAYS_S[min(failures, len(_RETRY_DELAYS_S) - 1)])
                 failures += 1
                 continue
-            self.trouble = ""
+            self.why_stale = ""
             self._log.update("daemon", None)
             if failures:
                 self._log(Report.info("daemon-back"))
@@ -108,7 +109,7 @@ class OwnersWatch:
 
     def _fetch_view(self) -> View:
         """Returns the next view. The first request, and a retry after an error, return immediately."""
-        is_long_poll = bool(self._version) and not self.trouble
+        is_long_poll = bool(self._version) and not self.why_stale
         if not is_long_poll:  # the ports change only when the daemon restarts
             self.gossip_ports = gossip_ports(self._client.config())
         document = self._client.routes(self._pools, self._version if is_long_poll else None, WAIT_S)
@@ -127,22 +128,22 @@ def idle_time_s(worked_s: float) -> float:
     return min(_IDLE_RATIO * worked_s, _IDLE_S_MAX)
 
 
-def resolve(hosts: Collection[str], known: dict[str, Address | None], timeout_s: float) -> None:
+def resolve(hosts: Collection[str], cache: dict[str, Address | None], timeout_s: float) -> None:
     """
     Resolves hostnames, at least one per call, starting with those that have waited longest.
 
     Args:
         hosts: The hostnames.
-        known: The address of each hostname from earlier calls, which is updated in place. A hostname that
+        cache: The address of each hostname from earlier calls, which is updated in place. A hostname that
             fails to resolve keeps its previous address.
         timeout_s: The time budget in seconds, after which the remaining hostnames wait for the next call. An
             unresponsive name server costs seconds per name, and must not hold up route updates.
     """
     until_s = time.monotonic() + timeout_s
-    unseen = [host for host in hosts if host not in known]
-    for host in [*unseen, *(host for host in known if host in hosts)]:
-        before = known.pop(host, None)
-        known[host] = _resolve(host) or before
+    unseen = [host for host in hosts if host not in cache]
+    for host in [*unseen, *(host for host in cache if host in hosts)]:
+        before = cache.pop(host, None)
+        cache[host] = _resolve(host) or before
         if time.monotonic() >= until_s:
             return
 
@@ -191,8 +192,8 @@ def _parse_view(document: Any, resolved: Mapping[str, Address | None]) -> View:
         pools=tuple(_parse_pool(pool) for pool in document["pools"]),
         unrouted=dict(document["unrouted"]),
         nodes={member["name"]: _node_address(member["host"], resolved) for member in members},
-        owned=_parse_pieces(members, "owned"),
-        lent=_parse_pieces(members, "lent"),
+        owned=_parse_member_ranges(members, "owned"),
+        lent=_parse_member_ranges(members, "lent"),
         missing=frozenset(document.get("missing", ())),
     )
 
@@ -212,8 +213,8 @@ def _parse_prefixes(texts: Iterable[str]) -> tuple[Prefix, ...]:
     return tuple(prefix_of(family, block) for family, addresses in ranges for block in blocks(addresses))
 
 
-def _parse_pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:
-    found = [Piece(*_parse_range(text), member["name"]) for member in members for text in member[field]]
+def _parse_member_ranges(members: Iterable[Any], field: str) -> tuple[MemberRange, ...]:
+    found = [MemberRange(*_parse_range(text), member["name"]) for member in members for text in member[field]]
     return tuple(sorted(found, key=lambda piece: (piece.family, piece.range.start, piece.member)))
 
 

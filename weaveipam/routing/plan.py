@@ -12,7 +12,7 @@ from enum import Enum
 from typing import Final, Literal, TypeAlias
 
 from ring.address import Family, Range, union
-from weaveipam.routing.model import Address, NodeRoute, Piece, RouteChange, View
+from weaveipam.routing.model import Address, MemberRange, NodeRoute, RouteChange, View
 from weaveipam.routing.prefixes import Stretch, aggregate, flatten, overlay, prefix_of, range_of
 
 
@@ -81,15 +81,17 @@ def _member_hops(view: View) -> dict[str, _Hop]:
     return {**hops, view.name: None}
 
 
-def _stretches(pieces: Iterable[Piece], hops: Mapping[str, _Hop], family: Family) -> list[Stretch[_Hop]]:
+def _stretches(
+    member_ranges: Iterable[MemberRange], hops: Mapping[str, _Hop], family: Family
+) -> list[Stretch[_Hop]]:
     """Converts sorted member ranges to disjoint stretches. Where two ranges overlap, the first one wins."""
-    found: list[Stretch[_Hop]] = []
+    stretches: list[Stretch[_Hop]] = []
     stop = 0
-    for piece in pieces:
-        if piece.family is family and stop < piece.range.stop:
-            start, stop = max(stop, piece.range.start), piece.range.stop
-            found.append(Stretch(start, stop, hops.get(piece.member, _UNKNOWN)))
-    return found
+    for member_range in member_ranges:
+        if member_range.family is family and stop < member_range.range.stop:
+            start, stop = max(stop, member_range.range.start), member_range.range.stop
+            stretches.append(Stretch(start, stop, hops.get(member_range.member, _UNKNOWN)))
+    return stretches
 
 
 def _previous_hops(
@@ -119,10 +121,13 @@ def changes(old: Iterable[NodeRoute], new: Iterable[NodeRoute]) -> list[RouteCha
     most one route per prefix.
     """
     before, after = frozenset(old), frozenset(new)
-    kept = {route.prefix for route in after}
-    fresh = sorted(after - before, key=_route_sort_key, reverse=True)
-    stale = sorted((route for route in before if route.prefix not in kept), key=_route_sort_key)
-    return [*(RouteChange(route, True) for route in fresh), *(RouteChange(route, False) for route in stale)]
+    new_prefixes = {route.prefix for route in after}
+    to_install = sorted(after - before, key=_route_sort_key, reverse=True)
+    stale = sorted((route for route in before if route.prefix not in new_prefixes), key=_route_sort_key)
+    return [
+        *(RouteChange(route, True) for route in to_install),
+        *(RouteChange(route, False) for route in stale),
+    ]
 
 
 def _route_sort_key(route: NodeRoute) -> tuple[int, int, int]:

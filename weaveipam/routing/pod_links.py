@@ -36,7 +36,7 @@ _NODAD, _NOPREFIXROUTE = 0x2, 0x200
 _INDEX = struct.Struct("=I")
 
 
-class Part(NamedTuple):
+class LinkPart(NamedTuple):
     """One part of a pod's link on the host: either a route to the pod, or one of its gateway addresses."""
 
     device: int
@@ -66,16 +66,16 @@ def may_be_gateway(entry: bytes) -> bool:
     return bool(length == HOST_LENGTHS.get(family) and scope == _GLOBAL_SCOPE)
 
 
-def routes_of(entries: Iterable[bytes]) -> list[Part]:
+def routes_of(entries: Iterable[bytes]) -> list[LinkPart]:
     """Decodes route entries that satisfy `may_be_route`, and skips routes via a gateway."""
     return [
-        Part(_INDEX.unpack(values[_OIF])[0], ip_address(values[_DST]), is_route=True)
+        LinkPart(_INDEX.unpack(values[_OIF])[0], ip_address(values[_DST]), is_route=True)
         for values in (attributes(entry, _ROUTE.size) for entry in entries)
         if _OIF in values and _GATEWAY not in values
     ]
 
 
-def read_parts(netlink: Netlink) -> list[Part]:
+def read_parts(netlink: Netlink) -> list[LinkPart]:
     """
     Returns the routes, followed by the addresses, that look like parts of a pod's link, on any device.
 
@@ -88,7 +88,7 @@ def read_parts(netlink: Netlink) -> list[Part]:
         parts += routes_of(netlink.read(request, may_be_route))
     for entry in netlink.read(Request(RTM_GETADDR, {}), may_be_gateway):
         address = ip_address(attributes(entry, IFADDR.size)[_ADDRESS])
-        parts.append(Part(IFADDR.unpack_from(entry)[-1], address, is_route=False))
+        parts.append(LinkPart(IFADDR.unpack_from(entry)[-1], address, is_route=False))
     return parts
 
 

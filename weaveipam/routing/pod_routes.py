@@ -24,7 +24,7 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.pod_links import Part, pod_device, read_parts, routes_of
+from weaveipam.routing.pod_links import LinkPart, pod_device, read_parts, routes_of
 from weaveipam.system.log import PlainLog
 
 NAME = "pod-routes.json"
@@ -45,19 +45,19 @@ class PodRoutes:
     def __init__(self, socket: str, log: PlainLog) -> None:
         """Takes the path of the daemon's socket, next to which the observed parts are saved."""
         self.due_at = 0.0
-        """When `keep` is next due, or infinity while nothing has changed."""
+        """When `reconcile` is next due, or infinity while nothing has changed."""
         self._path = Path(socket).with_name(NAME)
         self._log = log
         self._prefixes: Collection[Prefix] = ()
-        self._noticed: list[Part] = []
-        """The routes from kernel notifications since the last `keep`."""
-        self._seen: dict[Part, str] | None = None
+        self._notified_routes: list[LinkPart] = []
+        """The routes from kernel notifications since the last `reconcile`."""
+        self._observed: dict[LinkPart, str] | None = None
         """The observed parts, each with the name of its device. None until the file has been read."""
         self._repaired_at = self._recurred_at = -math.inf
         self._problems: Mapping[str, float] = {}
         """When each current problem with a pod's route began, keyed by its message."""
 
-    def follow(self, prefixes: Collection[Prefix]) -> None:
+    def set_prefixes(self, prefixes: Collection[Prefix]) -> None:
         """Sets the prefixes of the routed pools. Routes to other addresses are not ours, and are ignored."""
         if prefixes != self._prefixes:
             self._prefixes = prefixes
@@ -65,24 +65,27 @@ class PodRoutes:
 
     def note(self, routes: Sequence[bytes]) -> None:
         """
-        Schedules `keep` after a change in the kernel.
+        Schedules `reconcile` after a change in the kernel.
 
         `routes` are the raw entries of the routes that were added or deleted. They are recorded now, because
-        they may be gone by the time `keep` reads the kernel.
+        they may be gone by the time `reconcile` reads the kernel.
         """
-        self._noticed += routes_of(routes)
+        self._notified_routes += routes_of(routes)
         self.due_at = max(0.0, self._repaired_at + PAUSE_S)
 
-    def keep(self, netlink: Netlink, now: float) -> None:
+    def reconcile(self, netlink: Netlink, now: float) -> None:
         """Records the routes and gateway addresses of new pods, and restores any that are missing."""
-        before = _load(self._path) if self._seen is None else self._seen
+        before = _load(self._path) if self._observed is None else self._observed
         try:
             present = read_parts(netlink)
-            self._seen = self._merge_parts(before, [*self._noticed, *present])
-            self._noticed, self.due_at = [], math.inf
-            if self._seen != before:
-                _store(self._path, self._seen)
-            problems = [*self._restore(netlink, self._seen, set(present), now), *_never_routed(self._seen)]
+            self._observed = self._merge_parts(before, [*self._notified_routes, *present])
+            self._notified_routes, self.due_at = [], math.inf
+            if self._observed != before:
+                _store(self._path, self._observed)
+            problems = [
+                *self._restore(netlink, self._observed, set(present), now),
+                *_never_routed(self._observed),
+            ]
         except OSError:  # the main reconciliation already reports kernel errors
             self.due_at = now + PAUSE_S
             return
@@ -101,7 +104,7 @@ class PodRoutes:
             reports.append(Report.warning("pod-routes-deleted", why=why))
         return reports
 
-    def _merge_parts(self, before: Mapping[Part, str], parts: Sequence[Part]) -> dict[Part, str]:
+    def _merge_parts(self, before: Mapping[LinkPart, str], parts: Sequence[LinkPart]) -> dict[LinkPart, str]:
         """
         Merges `parts` into `before`, and returns those whose device still exists, with the device's name.
 
@@ -119,52 +122,56 @@ class PodRoutes:
         return {part: name for part in latest.values() if (name := names[part.device])}
 
     def _restore(
-        self, netlink: Netlink, seen: Mapping[Part, str], present: Collection[Part], now: float
+        self, netlink: Netlink, observed: Mapping[LinkPart, str], present: Collection[LinkPart], now: float
     ) -> list[str]:
         """Adds the missing parts, gateways first. Returns a message for each route that was rejected."""
-        missing = sorted((part for part in seen if part not in present), key=lambda part: part.is_route)
+        missing = sorted((part for part in observed if part not in present), key=lambda part: part.is_route)
         errors = dict(zip(missing, netlink.change([part.request() for part in missing]), strict=True))
         if restored := [part for part, error in errors.items() if error is None]:
-            devices = listed(sorted({seen[part] for part in restored}))
+            devices = listed(sorted({observed[part] for part in restored}))
             addresses = listed(list(dict.fromkeys(str(part.address) for part in restored)))
             self._log(Report.info("pod-routes-restored", devices=devices, addresses=addresses))
             if now < self._repaired_at + RECURRENCE_WINDOW_S:
                 self._recurred_at = now
             self._repaired_at = now
         return [
-            f"cannot restore the route to the pod with {part.address} on {seen[part]}: {error.strerror}. "
-            + (f"Run: ip link set {seen[part]} up" if error.errno == errno.ENETDOWN else "Restart the pod")
+            f"cannot restore the route to the pod with {part.address} on {observed[part]}: {error.strerror}. "
+            + (
+                f"Run: ip link set {observed[part]} up"
+                if error.errno == errno.ENETDOWN
+                else "Restart the pod"
+            )
             for part, error in errors.items()
             if error is not None and part.is_route and error.errno not in {errno.EEXIST, errno.ENODEV}
         ]
 
 
-def _never_routed(seen: Mapping[Part, str]) -> list[str]:
+def _never_routed(observed: Mapping[LinkPart, str]) -> list[str]:
     """Returns a message for each device that has a gateway address but no known route of that IP version."""
-    routed = {(part.device, part.address.version) for part in seen if part.is_route}
+    routed = {(part.device, part.address.version) for part in observed if part.is_route}
     return [
         f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known. "
         f"Restart the pod. If it has terminated, run: ip link delete {name}"
-        for part, name in seen.items()
+        for part, name in observed.items()
         if (part.device, part.address.version) not in routed
     ]
 
 
-def _load(path: Path) -> dict[Part, str]:
+def _load(path: Path) -> dict[LinkPart, str]:
     """Returns the saved parts with their device names, or nothing if the file is missing or damaged."""
     try:
         rows = json.loads(path.read_bytes())
         return {
-            Part(int(device), ip_address(address), bool(is_route)): name
+            LinkPart(int(device), ip_address(address), bool(is_route)): name
             for device, name, address, is_route in rows
         }
     except (OSError, ValueError, TypeError):
         return {}
 
 
-def _store(path: Path, seen: Mapping[Part, str]) -> None:
+def _store(path: Path, observed: Mapping[LinkPart, str]) -> None:
     """Saves the parts, and ignores errors. There is no fsync, because pods do not survive a host crash."""
-    rows = [(part.device, name, str(part.address), part.is_route) for part, name in seen.items()]
+    rows = [(part.device, name, str(part.address), part.is_route) for part, name in observed.items()]
     draft = path.with_suffix(".draft")
     with suppress(OSError):
         draft.write_text(json.dumps(rows))

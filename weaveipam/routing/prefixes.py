@@ -46,24 +46,24 @@ def overlay(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> lis
     >>> [tuple(part) for part in overlay([Stretch(0, 9, "a")], [Stretch(2, 4, "b"), Stretch(8, 12, "c")])]
     [(0, 2, 'a'), (2, 4, 'b'), (4, 8, 'a'), (8, 9, 'c')]
     """
-    found: list[Stretch[Hop]] = []
-    at = 0
+    result: list[Stretch[Hop]] = []
+    position = 0
     for start, stop, hop in below:
-        while at < len(above) and above[at].stop <= start:
-            at += 1
-        over = at
+        while position < len(above) and above[position].stop <= start:
+            position += 1
+        over = position
         while over < len(above) and above[over].start < stop:
             upper = above[over]
             if start < upper.start:
-                found.append(Stretch(start, upper.start, hop))
+                result.append(Stretch(start, upper.start, hop))
                 start = upper.start  # noqa: PLW2901 - continue with the rest of the stretch
             end = min(stop, upper.stop)
-            found.append(Stretch(start, end, upper.hop))
+            result.append(Stretch(start, end, upper.hop))
             start = end  # noqa: PLW2901 - as above
             over += 1
         if start < stop:
-            found.append(Stretch(start, stop, hop))
-    return found
+            result.append(Stretch(start, stop, hop))
+    return result
 
 
 def merge_adjacent(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
@@ -74,13 +74,13 @@ def merge_adjacent(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     >>> [tuple(stretch) for stretch in merge_adjacent(stretches)]
     [(0, 4, 'a'), (5, 6, 'a')]
     """
-    found: list[Stretch[Hop]] = []
+    result: list[Stretch[Hop]] = []
     for stretch in stretches:
-        if found and found[-1].stop == stretch.start and found[-1].hop == stretch.hop:
-            found[-1] = Stretch(found[-1].start, stretch.stop, stretch.hop)
+        if result and result[-1].stop == stretch.start and result[-1].hop == stretch.hop:
+            result[-1] = Stretch(result[-1].start, stretch.stop, stretch.hop)
         else:
-            found.append(stretch)
-    return found
+            result.append(stretch)
+    return result
 
 
 def flatten(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
@@ -90,26 +90,26 @@ def flatten(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     >>> [tuple(stretch) for stretch in flatten([Stretch(4, 6, "b"), Stretch(0, 8, "a")])]
     [(0, 4, 'a'), (4, 6, 'b'), (6, 8, 'a')]
     """
-    found: list[Stretch[Hop]] = []
-    open_: list[Stretch[Hop]] = []
+    result: list[Stretch[Hop]] = []
+    stack: list[Stretch[Hop]] = []
     """The stack of prefixes that contain the current address, widest first."""
-    at = 0
+    position = 0
     for stretch in sorted(prefixes, key=lambda prefix: (prefix.start, -prefix.stop)):
-        while open_ and open_[-1].stop <= stretch.start:
-            at = _close(open_.pop(), at, found)
-        if open_ and at < stretch.start:
-            found.append(Stretch(at, stretch.start, open_[-1].hop))
-        at = stretch.start
-        open_.append(stretch)
-    while open_:
-        at = _close(open_.pop(), at, found)
-    return found
+        while stack and stack[-1].stop <= stretch.start:
+            position = _close(stack.pop(), position, result)
+        if stack and position < stretch.start:
+            result.append(Stretch(position, stretch.start, stack[-1].hop))
+        position = stretch.start
+        stack.append(stretch)
+    while stack:
+        position = _close(stack.pop(), position, result)
+    return result
 
 
-def _close(prefix: Stretch[Hop], at: int, found: list[Stretch[Hop]]) -> int:
-    """Appends the part of `prefix` from `at` onwards to `found`, and returns the end of the prefix."""
-    if at < prefix.stop:
-        found.append(Stretch(at, prefix.stop, prefix.hop))
+def _close(prefix: Stretch[Hop], position: int, result: list[Stretch[Hop]]) -> int:
+    """Appends the part of `prefix` from `position` onwards to `result`, and returns the end of the prefix."""
+    if position < prefix.stop:
+        result.append(Stretch(position, prefix.stop, prefix.hop))
     return prefix.stop
 
 

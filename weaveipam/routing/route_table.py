@@ -85,7 +85,7 @@ def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRo
     Raises:
         OSError: the kernel rejects the request.
     """
-    found = []
+    routes = []
     for family in FAMILIES.values():
         fields = {"family": family, "proto": mark.protocol, "table": _header_table(mark.table)}
         request = Request(RTM_GETROUTE, fields, [("RTA_TABLE", mark.table)])
@@ -93,8 +93,8 @@ def read_routes(netlink: Netlink, mark: RouteMark, tunnel: int) -> list[KernelRo
             table, route = _decode_route(entry, tunnel)
             # A kernel without IPv6 responds to an IPv6 dump request with the routes of all other families.
             if table == mark.table and entry[0] == family:
-                found.append(route)
-    return found
+                routes.append(route)
+    return routes
 
 
 def marked_tables(netlink: Netlink, protocol: int) -> list[int]:
@@ -206,10 +206,10 @@ class RouteTable:
         """
         return read_routes(self.netlink, self.mark, tunnel)
 
-    def settle(
+    def reconcile(
         self,
         present: Collection[KernelRoute],
-        wanted: Collection[NodeRoute],
+        desired: Collection[NodeRoute],
         hop: Callable[[NodeRoute], Hop],
         why: str,
     ) -> int:
@@ -218,7 +218,7 @@ class RouteTable:
 
         Args:
             present: The installed routes, as returned by `read`.
-            wanted: The desired routes, at most one per prefix.
+            desired: The desired routes, at most one per prefix.
             hop: Returns the kernel's next hop for a desired route.
             why: The reason for this reconciliation, for the log.
 
@@ -229,24 +229,26 @@ class RouteTable:
         hops = {
             installed.prefix: installed.hop for installed in present if installed.metric == self.mark.metric
         }
-        strays = [installed for installed in present if installed.metric != self.mark.metric]
+        outdated = [installed for installed in present if installed.metric != self.mark.metric]
         # Popping the desired prefixes leaves only the routes to delete in `hops`.
-        fresh = [route for route in wanted if hops.pop(route.prefix, None) != hop(route)]
-        steps = changes([NodeRoute(prefix, _PLACEHOLDER) for prefix in hops], fresh)
+        to_install = [route for route in desired if hops.pop(route.prefix, None) != hop(route)]
+        steps = changes([NodeRoute(prefix, _PLACEHOLDER) for prefix in hops], to_install)
         requests = [
             set_route(step.route.prefix, hop(step.route), self.mark)
             if step.present
             else delete_route(step.route.prefix, self.mark)
             for step in steps
         ]
-        requests += [delete_route(stray.prefix, self.mark._replace(metric=stray.metric)) for stray in strays]
+        requests += [
+            delete_route(route.prefix, self.mark._replace(metric=route.metric)) for route in outdated
+        ]
         errors = self.netlink.change(requests)
         refused = self._report_refused(steps, errors[: len(steps)])
         if len(requests) > refused:
             fields = (
-                ("set", len(fresh)),
-                ("deleted", len(requests) - len(fresh)),
-                ("routes", len(wanted)),
+                ("set", len(to_install)),
+                ("deleted", len(requests) - len(to_install)),
+                ("routes", len(desired)),
                 ("why", why),
             )
             self.log(Report(Level.INFO, "routes-changed", (("table", self.mark.table), *fields)))

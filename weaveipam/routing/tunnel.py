@@ -34,13 +34,13 @@ class TunnelPlan:
     mtu: int
     vni: int
     port: int
-    known_as: Address | None = None
+    advertised_address: Address | None = None
     """The address at which other nodes reach this node. It can differ from `node`, for example behind NAT."""
 
     @property
     def mac(self) -> str:
         """The tunnel's MAC address, which other nodes derive from this node's address in the same way."""
-        return mac_of(self.known_as or self.node).hex(":")
+        return mac_of(self.advertised_address or self.node).hex(":")
 
 
 def find_device(netlink: Netlink) -> int:
@@ -49,7 +49,7 @@ def find_device(netlink: Netlink) -> int:
     return 0 if link is None else int(link["index"])
 
 
-def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
+def ensure_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
     """
     Creates or updates the tunnel. Returns its index and a description of the change, empty if there was none.
 
@@ -59,18 +59,18 @@ def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
     link = netlink.get(_GET_TUNNEL)
     change = ""
     if link is not None and (difference := _difference(link, plan)):
-        netlink.demand(Request(RTM_DELLINK, {"index": link["index"]}), errno.ENODEV)
+        netlink.apply(Request(RTM_DELLINK, {"index": link["index"]}), errno.ENODEV)
         link, change = None, f"recreated, because it had {difference}"
     if link is None:
         # If the device cannot be brought up because its port is in use, the kernel discards it.
-        netlink.demand(_create_request(plan))
+        netlink.apply(_create_request(plan))
         return find_device(netlink), change or "created"
     index = int(link["index"])
     if link.get_attr("IFLA_MTU") != plan.mtu:
-        netlink.demand(Request(RTM_NEWLINK, {"index": index}, [("IFLA_MTU", plan.mtu)]))
+        netlink.apply(Request(RTM_NEWLINK, {"index": index}, [("IFLA_MTU", plan.mtu)]))
         change = f"its MTU was {link.get_attr('IFLA_MTU')} and is {plan.mtu}"
     if not link["flags"] & _UP:
-        netlink.demand(Request(RTM_NEWLINK, {"index": index, "flags": _UP, "change": _UP}))
+        netlink.apply(Request(RTM_NEWLINK, {"index": index, "flags": _UP, "change": _UP}))
         change = "brought up, because it was down"
     return index, change
 
@@ -84,7 +84,7 @@ def delete_device(netlink: Netlink) -> bool:
     """
     index = find_device(netlink)
     if index:
-        netlink.demand(Request(RTM_DELLINK, {"index": index}), errno.ENODEV)
+        netlink.apply(Request(RTM_DELLINK, {"index": index}), errno.ENODEV)
     return bool(index)
 
 
@@ -140,7 +140,7 @@ def tunnel_addresses(netlink: Netlink, device: int) -> set[Address]:
     return {address.interface.ip for address in assigned if not address.interface.is_link_local}
 
 
-def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]) -> None:
+def sync_addresses(netlink: Netlink, device: int, addresses: Collection[Address]) -> None:
     """
     Adds `addresses` to the tunnel, and removes all others except its link-local address.
 
@@ -149,9 +149,9 @@ def keep_addresses(netlink: Netlink, device: int, addresses: Collection[Address]
     """
     present = tunnel_addresses(netlink, device)
     for address in present - set(addresses):
-        netlink.demand(_address_request(RTM_DELADDR, device, address), errno.EADDRNOTAVAIL)
+        netlink.apply(_address_request(RTM_DELADDR, device, address), errno.EADDRNOTAVAIL)
     for address in set(addresses) - present:
-        netlink.demand(_address_request(RTM_NEWADDR, device, address), errno.EEXIST)
+        netlink.apply(_address_request(RTM_NEWADDR, device, address), errno.EEXIST)
 
 
 def _address_request(kind: int, device: int, address: Address) -> Request:

@@ -47,7 +47,7 @@ class TunnelAddresses:
         self._log = log
         self._wake = wake
         self._node = ""
-        self._wanted: Mapping[int, str] = {}
+        self._desired: Mapping[int, str] = {}
         self._routed: Sequence[RoutedPool] = ()
         self._changed = threading.Event()
         self._rounds = Rounds(self._changed.set)
@@ -60,7 +60,7 @@ class TunnelAddresses:
         self.addresses = present
         threading.Thread(target=self._run, name="sources", daemon=True).start()
 
-    def want(self, node: str, pools: Mapping[int, str], routed: Sequence[RoutedPool] = ()) -> None:
+    def set_desired(self, node: str, pools: Mapping[int, str], routed: Sequence[RoutedPool] = ()) -> None:
         """
         Specifies which addresses are needed. All others are released.
 
@@ -70,8 +70,8 @@ class TunnelAddresses:
             routed: The routed pools. If they change, the allocations are repeated, because the range of an
                 address may have been removed.
         """
-        if (node, pools, routed) != (self._node, self._wanted, self._routed):
-            self._node, self._wanted, self._routed = node, dict(pools), routed
+        if (node, pools, routed) != (self._node, self._desired, self._routed):
+            self._node, self._desired, self._routed = node, dict(pools), routed
             self._changed.set()
 
     def retry(self, timeout_s: float) -> None:
@@ -82,31 +82,31 @@ class TunnelAddresses:
     def _run(self) -> None:
         while True:
             self._changed.clear()
-            with self._rounds.one():
+            with self._rounds.track_round():
                 self._complete = self._sync()
             self._changed.wait(RENEWAL_S if self._complete else _PAUSE_S)
 
     def _sync(self) -> bool:
         """Allocates, renews and releases addresses as needed. Returns whether all requests succeeded."""
-        node, wanted = self._node, self._wanted
+        node, desired = self._node, self._desired
         if not node:
             return True
-        found: dict[int, Address] = {}
+        addresses: dict[int, Address] = {}
         errors = []
         for version in (4, 6):
             try:
-                if version in wanted:
-                    found[version] = self._allocate(key_of(node, version), version, wanted[version])
+                if version in desired:
+                    addresses[version] = self._allocate(key_of(node, version), version, desired[version])
                 elif version in self.addresses:
                     self._client.release(key_of(node, version))
             except DaemonError as error:
                 errors.append(str(error))
-                if version in self.addresses and version in wanted:
-                    found[version] = self.addresses[version]
+                if version in self.addresses and version in desired:
+                    addresses[version] = self.addresses[version]
         report = Report.warning("node-address-missing", why="; ".join(errors))
         self._log.update("sources", report if errors else None)
-        if found != self.addresses:
-            self.addresses = found
+        if addresses != self.addresses:
+            self.addresses = addresses
             self._wake()
         return not errors
 

@@ -30,20 +30,20 @@ class NextHops:
     """This node's tunnel addresses, by IP version."""
     tunnel: int = 0
     """The index of the tunnel, or 0 if there is none."""
-    remotes: TunnelPeers | None = None
+    peers: TunnelPeers | None = None
     """The tunnel's neighbour and forwarding entries, or None if there is no tunnel."""
     _direct: dict[tuple[Address, int], bool] = field(default_factory=dict)
 
     def is_direct(self, node: Address, version: int) -> bool:
         """Returns whether packets of an IP version can reach a node without the tunnel."""
-        found = self._direct.get((node, version))
-        if found is None:
+        result = self._direct.get((node, version))
+        if result is None:
             # Linux can route IPv4 via an IPv6 gateway, but not IPv6 via an IPv4 gateway.
             can_carry = isinstance(node, IPv6Address) or version == node.version
             is_neighbour = self.underlay.is_neighbour(node, on_segment=self.mode == "auto")
-            found = self.mode != "vxlan" and can_carry and is_neighbour
-            self._direct[node, version] = found
-        return found
+            result = self.mode != "vxlan" and can_carry and is_neighbour
+            self._direct[node, version] = result
+        return result
 
     def far(self, nodes: Iterable[Address], versions: Collection[int]) -> frozenset[Address]:
         """Returns the nodes that need the tunnel for at least one of these IP versions."""
@@ -64,6 +64,6 @@ class NextHops:
         if self.is_direct(route.node, version):
             return Hop(route.node)
         hop = hop_through(self.tunnel, route.node, version, self.sources.get(version))
-        if self.remotes is not None and not self.remotes.has_ipv6:
-            return hop._replace(gateway=self.remotes.ipv4_gateway(route.node))
+        if self.peers is not None and not self.peers.has_ipv6:
+            return hop._replace(gateway=self.peers.ipv4_gateway(route.node))
         return hop

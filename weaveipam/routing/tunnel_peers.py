@@ -34,7 +34,7 @@ _DST, _LLADDR = 1, 2
 """`NDA_*` attribute numbers."""
 _PERMANENT, _NOARP = 0x80, 0x40
 _SELF = 0x02
-_STAND_INS = IPv4Network("240.0.0.0/5")
+_PLACEHOLDER_GATEWAYS = IPv4Network("240.0.0.0/5")
 """
 The range of placeholder gateways for IPv6 nodes, on a tunnel that has IPv6 disabled.
 
@@ -87,7 +87,7 @@ class TunnelPeers:
         self._device = device
         self._version = version
         self.has_ipv6 = has_ipv6
-        self._present: dict[Entry, bytes] = {}
+        self._installed: dict[Entry, bytes] = {}
         """The value of each entry: a MAC address for a neighbour entry, a node address for an FDB entry."""
         for family in (AF_INET, AF_INET6, AF_BRIDGE):
             request = Request(RTM_GETNEIGH, {"family": family}, [("NDA_IFINDEX", device)])
@@ -96,32 +96,32 @@ class TunnelPeers:
                 address, mac = values.get(_DST), values.get(_LLADDR)
                 if address is not None and mac is not None:
                     key, value = (mac, address) if family == AF_BRIDGE else (address, mac)
-                    self._present[int(family), key] = value
-        self._taken = {key: mac for (family, key), mac in self._present.items() if family == AF_INET}
+                    self._installed[int(family), key] = value
+        self._gateway_macs = {key: mac for (family, key), mac in self._installed.items() if family == AF_INET}
         """The MAC address of each IPv4 gateway that is installed or planned."""
 
     def ipv4_gateway(self, node: Address) -> IPv4Address:
         """
         Returns the gateway for routes to a node, on a tunnel that has IPv6 disabled.
 
-        An IPv4 node is its own gateway. An IPv6 node gets a unique placeholder address from `_STAND_INS`.
+        An IPv4 node is its own gateway. An IPv6 node gets a unique address from `_PLACEHOLDER_GATEWAYS`.
         """
         if isinstance(node, IPv4Address):
             return node
         mac = mac_of(node)
-        gateway = _STAND_INS[int.from_bytes(mac) % _STAND_INS.num_addresses]
+        gateway = _PLACEHOLDER_GATEWAYS[int.from_bytes(mac) % _PLACEHOLDER_GATEWAYS.num_addresses]
         # If another node's MAC address hashes to the same placeholder, use the next free one.
-        while self._taken.setdefault(gateway.packed, mac) != mac:
+        while self._gateway_macs.setdefault(gateway.packed, mac) != mac:
             gateway += 1
         return gateway
 
     def node_behind(self, gateway: Address) -> Address:
         """Returns the node that a tunnel gateway stands for. Any other gateway is returned unchanged."""
-        mac = self._present.get((FAMILIES[gateway.version], gateway.packed))
-        node = None if mac is None else self._present.get((AF_BRIDGE, mac))
+        mac = self._installed.get((FAMILIES[gateway.version], gateway.packed))
+        node = None if mac is None else self._installed.get((AF_BRIDGE, mac))
         return gateway if node is None else ip_address(node)
 
-    def keep(self, nodes: Iterable[Address], *, keep_others: bool) -> int:
+    def reconcile(self, nodes: Iterable[Address], *, keep_others: bool) -> int:
         """
         Installs the entries for `nodes`, and returns the number of entries that changed.
 
@@ -132,22 +132,22 @@ class TunnelPeers:
         Raises:
             OSError: the kernel rejects a change.
         """
-        wanted = {
+        desired = {
             entry: value
             for node in nodes
             if node.version == self._version
             for entry, value in self._entries(node)
         }
-        fresh = [entry for entry, value in wanted.items() if self._present.get(entry) != value]
-        stale = [] if keep_others else [entry for entry in self._present if entry not in wanted]
-        requests = [self._request(RTM_NEWNEIGH, entry, wanted[entry]) for entry in fresh]
-        requests += [self._request(RTM_DELNEIGH, entry, self._present[entry]) for entry in stale]
+        to_install = [entry for entry, value in desired.items() if self._installed.get(entry) != value]
+        stale = [] if keep_others else [entry for entry in self._installed if entry not in desired]
+        requests = [self._request(RTM_NEWNEIGH, entry, desired[entry]) for entry in to_install]
+        requests += [self._request(RTM_DELNEIGH, entry, self._installed[entry]) for entry in stale]
         for error in self._netlink.change(requests):
             if error is not None and error.errno != errno.ENOENT:
                 raise error
-        self._present.update((entry, wanted[entry]) for entry in fresh)
+        self._installed.update((entry, desired[entry]) for entry in to_install)
         for entry in stale:
-            del self._present[entry]
+            del self._installed[entry]
         return len(requests)
 
     def _entries(self, node: Address) -> Iterable[tuple[Entry, bytes]]:

@@ -27,7 +27,7 @@ IFADDR = struct.Struct("=BBBBI")
 """`ifaddrmsg`: family, prefix length, flags, scope and device index."""
 SERVICE_METRIC = 2087
 """The metric that marks an address in the kernel as a Service address."""
-_PEER, _LOCAL, _METRIC = 1, 2, 9
+_ADDRESS, _LOCAL, _METRIC = 1, 2, 9
 """
 The attribute numbers `IFA_ADDRESS`, `IFA_LOCAL` and `IFA_RT_PRIORITY`.
 
@@ -67,7 +67,7 @@ class DeviceState(NamedTuple):
         return not self.flags & (_LOOPBACK | _POINT_TO_POINT | _NO_ARP)
 
     @property
-    def may_lead_out(self) -> bool:
+    def can_reach_other_hosts(self) -> bool:
         """Whether the device can lead to other hosts. `lo` and dummy devices only hold addresses."""
         return self.is_segment or bool(self.flags & _POINT_TO_POINT)
 
@@ -129,7 +129,7 @@ def decode_address(entry: bytes) -> DeviceAddress:
     """Decodes a raw address entry."""
     _, length, _, _, device = IFADDR.unpack_from(entry)
     values = attributes(entry, IFADDR.size)
-    return DeviceAddress(ip_interface((values.get(_LOCAL) or values[_PEER], length)), device)
+    return DeviceAddress(ip_interface((values.get(_LOCAL) or values[_ADDRESS], length)), device)
 
 
 def address_request(kind: int, assigned: DeviceAddress, *more: tuple[str, Any], **fields: int) -> Request:
@@ -210,7 +210,7 @@ def why_unroutable(
         nodes: The addresses of all nodes.
         remedy: What to suggest if the pool overlaps the hosts' networks.
     """
-    known, service = list(nodes), api_service()
+    node_list, service = list(nodes), api_service()
     for prefix in prefixes:
         if service is not None and service in prefix:
             return (
@@ -226,7 +226,7 @@ def why_unroutable(
         overlaps |= {
             f"{gateway}, the default gateway of this host": gateway in prefix for gateway in underlay.gateways
         }
-        overlaps |= {f"{node}, the address of a node": node in prefix for node in known}
+        overlaps |= {f"{node}, the address of a node": node in prefix for node in node_list}
         for overlap in (text for text, applies in overlaps.items() if applies):
             return f"its range {prefix} contains {overlap}, so routes would make hosts unreachable. {remedy}"
     return None

@@ -50,20 +50,20 @@ def read_uplinks(
     link_of = cache(partial(read_link, netlink))
 
     def uplinks_to(targets: Iterable[Address]) -> dict[int, int]:
-        found: dict[int, int] = {}
+        mtus: dict[int, int] = {}
         for target in targets:
-            for index, route_mtu in hops(netlink, own, target):
+            for index, route_mtu in next_hops(netlink, own, target):
                 link = link_of(index)
                 if index != tunnel and link is not None and not link.is_loopback:
-                    found[index] = min(found.get(index, link.mtu), route_mtu or link.mtu)
-        return found
+                    mtus[index] = min(mtus.get(index, link.mtu), route_mtu or link.mtu)
+        return mtus
 
-    if found := uplinks_to(_sample([node for node in nodes if node.version == own.version])):
-        return found
+    if mtus := uplinks_to(_sample([node for node in nodes if node.version == own.version])):
+        return mtus
     link = link_of(device)
     return (
         {device: link.mtu}
-        if link is not None and link.may_lead_out
+        if link is not None and link.can_reach_other_hosts
         else uplinks_to([_VIA_DEFAULT_ROUTE[own.version]])
     )
 
@@ -74,7 +74,7 @@ def _sample(nodes: Collection[Address]) -> list[Address]:
     return [*networks.values()][:: len(networks) // LOOKUPS_MAX + 1]
 
 
-def hops(netlink: Netlink, own: Address, target: Address) -> Iterator[tuple[int, int]]:
+def next_hops(netlink: Netlink, own: Address, target: Address) -> Iterator[tuple[int, int]]:
     """Yields the device index and route MTU (0 if unset) of each next hop from `own` to `target`."""
     length = target.max_prefixlen
     fields = {"family": FAMILIES[target.version], "dst_len": length, "src_len": length, "flags": _FIB_MATCH}

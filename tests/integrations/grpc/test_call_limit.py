@@ -13,5 +13,5 @@ async def test_calls_and_streams_have_separate_limits() -> None:
     limit = CallLimit(1)
     async with limit.stream():
         for _ in range(2):
-            with limit.counted("calls"), pytest.raises(RefusedError, match="overloaded: 1 calls"):
-                limit.counted("calls").__enter__()
+            with limit.count("calls"), pytest.raises(RefusedError, match="overloaded: 1 calls"):
+                limit.count("calls").__enter__()

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from ring.address import parse_address
 from weaveipam.core.protocol.values import ADDRESSES_MAX
-from weaveipam.integrations.migration.entries import Attachment, ImportClaim, SourceEntry, claims_of, short
+from weaveipam.integrations.migration.entries import (
+    Attachment,
+    ImportClaim,
+    SourceEntry,
+    claims_of,
+    quote_short,
+)
 
 ONE, TWO, SIX = (parse_address(text) for text in ("10.0.0.1", "10.0.0.2", "fd00::1"))
 
@@ -64,7 +70,7 @@ def test_a_key_with_too_many_addresses_is_a_fault() -> None:
 
 def test_quoted_text_is_short_ascii() -> None:
     """Any text from a file stays one short line of ASCII in a message."""
-    said = short("\n\x1bä" + "x" * 1000)
+    said = quote_short("\n\x1bä" + "x" * 1000)
 
     assert said.isascii()
     assert said.isprintable()

@@ -146,7 +146,7 @@ def test_a_changed_plan_equals_a_new_one() -> None:
 
     def seen(of: InstancePlan) -> object:
         places = [
-            (of.inside(it.block), of.around(it.block), of.gaps(it.block), of.at(it.block)) for it in every
+            (of.inside(it.block), of.enclosing(it.block), of.gaps(it.block), of.at(it.block)) for it in every
         ]
         return [*of.prefixes], [*of.matching(selector)], places
 

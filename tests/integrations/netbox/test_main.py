@@ -32,7 +32,7 @@ from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
 from weaveipam.integrations.netbox.client import BATCH, NetBox
 from weaveipam.integrations.netbox.main import Synchronizer
-from weaveipam.integrations.netbox.metrics import serving
+from weaveipam.integrations.netbox.metrics import serve_metrics
 from weaveipam.integrations.netbox.problems import publish
 from weaveipam.system.log import PlainLog
 
@@ -387,7 +387,7 @@ async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServe
     create(daemons[0], "down", "10.10.0.0/24")
     server.expired.add(TOKEN)
     sync = build(mirror="down", interval=0.01)
-    async with asyncio.TaskGroup() as tasks, serving(sync, "127.0.0.1", 0) as port:
+    async with asyncio.TaskGroup() as tasks, serve_metrics(sync, "127.0.0.1", 0) as port:
         task = tasks.create_task(sync.run())
         for number in range(3):
             allocate(daemons[1], "down", f"down-{number}")

@@ -182,7 +182,7 @@ class Segment:
             return
         probe_results = processes.nodes.probe_results
         if now >= processes.probe_at:
-            processes.probe_at = processes.nodes.keep(processes.targets, now)
+            processes.probe_at = processes.nodes.reconcile(processes.targets, now)
         is_news = (
             probe_results != processes.nodes.probe_results
             or processes.version != processes.response["version"]

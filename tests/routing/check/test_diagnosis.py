@@ -36,13 +36,13 @@ def routed(**changes: Any) -> dict[str, Any]:
     [
         {},
         {"strict": ["eth0.7"]},
-        {"strict": ["eth0.7"], "borrows": True, "paths": [NEAR]},
-        {"strict_for_services": ["eth1"]},
-        {"filtered": 9},
+        {"strict": ["eth0.7"], "uses_borrowed_addresses": True, "paths": [NEAR]},
+        {"strict_service_devices": ["eth1"]},
+        {"rp_filter_drops": 9},
         {"connections": 900, "connections_max": 1000},
         {"connections": 900, "connections_max": 0},
         {"mtu": 1500, "paths": [NEAR]},
-        {"has_own": False, "paths": [NEAR]},
+        {"has_own_address": False, "paths": [NEAR]},
         routed(protocol=12),
         routed(protocol=3, route=ip_network("10.32.1.128/32")),
         routed(protocol=3, route=ip_network("0.0.0.0/0")),
@@ -59,15 +59,19 @@ def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("changes", "kind", "words"),
     [
-        ({"not_forwarding": ["eth0.7"]}, "forwarding-off", "net.ipv4.conf.eth0/7.forwarding=1"),
-        ({"strict": ["eth0.7"], "borrows": True}, "reverse-path-strict", "rp_filter=2"),
+        ({"non_forwarding_devices": ["eth0.7"]}, "forwarding-off", "net.ipv4.conf.eth0/7.forwarding=1"),
+        ({"strict": ["eth0.7"], "uses_borrowed_addresses": True}, "reverse-path-strict", "rp_filter=2"),
         (routed(protocol=3, table=52), "route-overridden", "ip rule add to 10.32.0.0/16 lookup main"),
         (routed(protocol=3), "route-overridden", "ip route del 10.32.1.0/24 proto 3"),
         (routed(is_blocked=True), "route-overridden", "are refused"),
-        ({"strict_for_services": ["eth1.7"], "filtered": 9}, "reverse-path-strict", "eth1/7.rp_filter=2"),
+        (
+            {"strict_service_devices": ["eth1.7"], "rp_filter_drops": 9},
+            "reverse-path-strict",
+            "eth1/7.rp_filter=2",
+        ),
         ({"connections": 990, "connections_max": 1000}, "conntrack-full", "nf_conntrack_max=2000"),
         ({"mtu": 1500}, "mtu-too-large", "mtu = 1450"),
-        ({"has_own": False}, "node-behind-nat", "--node-address 192.0.2.1"),
+        ({"has_own_address": False}, "node-behind-nat", "--node-address 192.0.2.1"),
     ],
 )
 def test_each_cause_has_one_finding_with_its_command(changes: dict[str, Any], kind: str, words: str) -> None:

@@ -79,7 +79,7 @@ def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> No
     def findings() -> list[tuple[str, str]]:
         subprocess.run(["sh", "-ec", HEALTHY + change], check=True)
         facts = read_facts(RoutesConfig(), VIEW, VIEW.pools[0].prefixes, 1450)
-        facts = replace(facts, drops=read_drops(Nftables(), packets(facts), afresh=True))
+        facts = replace(facts, drops=read_drops(Nftables(), packets(facts), force_reload=True))
         return [(report.event, str(report.fields)) for report in diagnose(facts)]
 
     with closing(Segments()) as lab:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_network
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.check.inspection import Routed, is_relevant
+from weaveipam.routing.check.inspection import AppliedRouting, is_relevant
 from weaveipam.routing.owners import read
 
 
@@ -13,7 +13,7 @@ def test_a_missing_pool_is_no_finding_beside_all_pools() -> None:
     """With `*` and routes, only a pool that exists and has no routes is a finding."""
     state = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
     view = read({**state, "pools": [], "members": [], "unrouted": {"pods": "", "q": ""}, "missing": ["pods"]})
-    routed = Routed(view, [ip_network("10.0.0.0/24")], 1500)
+    routed = AppliedRouting(view, [ip_network("10.0.0.0/24")], 1500)
     pods, other = (Report.error("pool-not-routed", pool=pool, why="") for pool in view.unrouted)
 
     assert not is_relevant(pods, ["pods", "*"], routed)

@@ -98,7 +98,7 @@ def test_the_verdict_is_that_of_the_kernel(namespace: str, rules: str, policy: s
 
     def compare() -> None:
         load(rules, policy)
-        found = Nftables().drops([packet(4), packet(6)], afresh=False)
+        found = Nftables().drops([packet(4), packet(6)], force_reload=False)
         assert [kernel_drops(4), kernel_drops(6)] == [packet(4) in found, packet(6) in found]
 
     within(namespace, compare)
@@ -118,7 +118,7 @@ def test_a_doubt_is_no_drop(namespace: str, rules: str, *, is_dropped: bool) -> 
     """A packet counts as dropped only if it is dropped for all values of the unknown fields."""
     within(namespace, lambda: load(rules))
 
-    assert is_dropped == bool(within(namespace, lambda: Nftables().drops([packet(4)], afresh=False)))
+    assert is_dropped == bool(within(namespace, lambda: Nftables().drops([packet(4)], force_reload=False)))
 
 
 def test_changes_are_seen_without_listing_all_chains(namespace: str) -> None:
@@ -127,7 +127,7 @@ def test_changes_are_seen_without_listing_all_chains(namespace: str) -> None:
 
     def after(rules: str, flags: str = "") -> list[tuple[str, str]]:
         load(rules, flags=flags)
-        return list(nftables.drops([packet(4)], afresh=False).values())
+        return list(nftables.drops([packet(4)], force_reload=False).values())
 
     assert [] == within(namespace, lambda: after("accept"))
     assert [("inet t", "closed")] == within(namespace, lambda: after("jump closed"))

@@ -15,7 +15,7 @@ def test_a_round_that_has_begun_does_not_count() -> None:
 
     def loop() -> None:
         for number in range(2):
-            with rounds.one():
+            with rounds.track_round():
                 inside.set()
                 woken.wait(PATIENCE_S)
                 ended.append(number)

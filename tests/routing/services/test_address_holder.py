@@ -23,7 +23,7 @@ from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import LOCAL_LIFETIME_S, SETTLING_S, AddressHolder
-from weaveipam.routing.services.addresses import hold, remove_all
+from weaveipam.routing.services.addresses import add_request, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import OVERLAP_S
@@ -66,7 +66,7 @@ class Node:
             RoutesConfig(**options), self.netlink, PlainLog("json", Level.INFO, self.log)
         )
 
-    def keep(self, *choices: Choice, now: float = 0.0) -> None:
+    def reconcile(self, *choices: Choice, now: float = 0.0) -> None:
         """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
         conflicts = self.read_profile(now).conflicts
         answer = [
@@ -80,14 +80,14 @@ class Node:
 
     def take(self, *choices: Choice, now: float = 0.0) -> None:
         """Acts on the daemon's response to the last report."""
-        within(self.namespace, lambda: self._holder.keep(choices, now, self.calico))
+        within(self.namespace, lambda: self._holder.reconcile(choices, now, self.calico))
 
     def until(self, holds: Callable[[], object], *choices: Choice) -> None:
         """Turns of the loop, until a condition is true."""
         deadline = time.monotonic() + 60
         while not holds():
             assert time.monotonic() < deadline, self.log.getvalue()
-            self.keep(*choices, now=time.monotonic())
+            self.reconcile(*choices, now=time.monotonic())
             time.sleep(0.05)
 
     def held(self) -> dict[str, int]:
@@ -123,7 +123,7 @@ def test_the_host_does_not_use_them(node: Node) -> None:
     """Service addresses expire automatically, and are neither source addresses nor networks of the host."""
     before = read_underlay(node.netlink, None, 0)
 
-    node.keep(local(V4), local(V6), remote("198.51.100.7", 24))
+    node.reconcile(local(V4), local(V6), remote("198.51.100.7", 24))
 
     assert {f"{V4}/24", f"{V6}/64", "198.51.100.7/24"} == node.held().keys()
     assert node.held()[f"{V4}/24"] <= LOCAL_LIFETIME_S
@@ -134,14 +134,14 @@ def test_the_host_does_not_use_them(node: Node) -> None:
 def test_addresses_are_renewed_together(node: Node) -> None:
     """Addresses are renewed together, because each IPv6 renewal makes the kernel send packets."""
     choices = (local(V4), local("172.30.0.201"))
-    node.keep(*choices)
+    node.reconcile(*choices)
     for choice, left_s in zip(choices, (LOCAL_LIFETIME_S // 2, LOCAL_LIFETIME_S - 10), strict=True):
         place = DeviceAddress(
             ip_interface((choice.address, 24)), ip(node.namespace, "link show eth0")[0]["ifindex"]
         )
-        node.netlink.demand(hold(place, left_s, has_route=False))
+        node.netlink.apply(add_request(place, left_s, has_route=False))
 
-    node.keep(*choices)
+    node.reconcile(*choices)
 
     assert min(node.held().values()) > LOCAL_LIFETIME_S - 10
 
@@ -154,11 +154,11 @@ def test_the_own_address_is_set_again(node: Node) -> None:
     """
     set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
     choices = (local(V4), local("172.30.0.201"))
-    node.keep(*choices)
+    node.reconcile(*choices)
     ip(node.namespace, "address del 172.30.0.1/24 dev eth0")
     ip(node.namespace, "address add 172.30.0.1/24 dev eth0")
 
-    node.keep(*choices)
+    node.reconcile(*choices)
 
     assert (2, "172.30.0.1") == (len(node.held()), node.source("172.30.0.9"))
 
@@ -211,11 +211,11 @@ def test_an_address_of_another_network(node: Node) -> None:
     """
     set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
     choice = local("198.51.100.9")._replace(length=24)
-    node.keep(choice)
+    node.reconcile(choice)
     ip(node.namespace, "address del 172.30.0.1/24 dev eth0")
     ip(node.namespace, "address add 172.30.0.1/24 dev eth0")
 
-    node.keep(choice)
+    node.reconcile(choice)
 
     entries = ip(node.namespace, "-4 address show eth0")[0]["addr_info"]
     assert [("172.30.0.1", 24), ("198.51.100.9", 32)] == [(e["local"], e["prefixlen"]) for e in entries]
@@ -271,9 +271,9 @@ def test_an_address_that_moves_stays_until_it_has_arrived(
     The probe for it does not redirect a client away from the node that the client uses.
     """
     moved = local(address)._replace(here=False, node="other", device=None)
-    node.keep(local(address))
+    node.reconcile(local(address))
     for turn in range(10):
-        node.keep(moved, now=turn * OVERLAP_S)
+        node.reconcile(moved, now=turn * OVERLAP_S)
     assert node.held()
 
     client, elsewhere = segments.add("client", 0, 100), "02:00:00:00:00:01"
@@ -289,10 +289,10 @@ def test_an_address_that_moves_stays_until_it_has_arrived(
 def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
     """NoNode and AddressInUse are reported only if they last, as both can appear briefly during a move."""
     lost = local(V4)._replace(here=False, device=None, reason=reason)
-    node.keep(lost)
+    node.reconcile(lost)
     assert "address-not-announced" not in node.log.getvalue()
 
-    node.keep(lost, now=SETTLING_S)
+    node.reconcile(lost, now=SETTLING_S)
 
     assert "address-not-announced" in node.log.getvalue()
 
@@ -301,7 +301,7 @@ def test_addresses_without_a_place(host: str, node: Node) -> None:
     """The report marks interfaces that are not configured, and a Service with the node's own address."""
     with closing(Node(host, interfaces=("eth", "bond.*"))) as limited:
         assert ["unused"] == [link.state for link in limited.read_profile().links]
-    node.keep(local("172.30.0.1"))
+    node.reconcile(local("172.30.0.1"))
 
     assert {} == node.held()
     assert "another program has put it" in node.read_profile().failures[ip_address("172.30.0.1")]
@@ -310,9 +310,9 @@ def test_addresses_without_a_place(host: str, node: Node) -> None:
 def test_remote_addresses(node: Node) -> None:
     """Remote addresses never cover the host's network, outlast others in their subnet, and can be removed."""
     choices = [remote("198.51.100.7", 24), remote("198.51.100.8", 24), remote("172.30.9.1", 16)]
-    node.keep(*choices)
+    node.reconcile(*choices)
 
-    node.keep(*choices[1:])
+    node.reconcile(*choices[1:])
 
     assert {"198.51.100.8/24", "172.30.9.1/32"} == node.held().keys()
     assert ["198.51.100.0/24"] == [route["dst"] for route in ip(node.namespace, "route show dev kube-lb0")]
@@ -323,7 +323,7 @@ def test_remote_addresses(node: Node) -> None:
 def test_the_device_of_another_program_stays(node: Node) -> None:
     """A device that another program created is used, and not removed."""
     ip(node.namespace, "link add kube-lb0 type bridge")
-    node.keep(remote("198.51.100.7", 32))
+    node.reconcile(remote("198.51.100.7", 32))
 
     assert ["removed 1 addresses of Services"] == within(node.namespace, lambda: [*remove_all(node.netlink)])
 
@@ -371,7 +371,7 @@ def test_no_address_that_calico_could_choose(
     with closing(Node(host, pod_network=False)) as node:
         node.calico = calico(method)
 
-        node.keep(local(V4), local(V6), remote(FAR, 32), local("203.0.113.9")._replace(device="vlan9"))
+        node.reconcile(local(V4), local(V6), remote(FAR, 32), local("203.0.113.9")._replace(device="vlan9"))
 
         usual = {V4: "eth0", V6: "eth0", FAR: far, "203.0.113.9": "vlan9"}
         assert {address: usual[address] for address in usual.keys() - refused} == devices(node)
@@ -385,19 +385,19 @@ def test_a_refusal_lasts_until_calico_is_safe(node: Node) -> None:
     """A refusal stands while the daemon chooses no node, so the Service's condition does not flap."""
     unchosen = local(V6)._replace(here=False, device=None)
     node.calico = calico("first-found")
-    node.keep(local(V6))
-    node.keep(unchosen, now=1000)
+    node.reconcile(local(V6))
+    node.reconcile(unchosen, now=1000)
     assert node.read_profile().failures
 
     node.calico = calico("kubernetes-internal-ip")
-    node.keep(unchosen)
+    node.reconcile(unchosen)
     assert ({}, {}) == (node.read_profile().failures, devices(node))
 
 
 def test_annotations_left_by_a_migration(node: Node) -> None:
     """Calico annotations left by a migration restrict nothing where weaveipam is the pod network."""
     node.calico = calico("")
-    node.keep(local(V6), remote(FAR, 32))
+    node.reconcile(local(V6), remote(FAR, 32))
 
     assert {V6: "eth0", FAR: "kube-lb0"} == devices(node)
 
@@ -405,15 +405,15 @@ def test_annotations_left_by_a_migration(node: Node) -> None:
 def test_an_upgrade_keeps_addresses_until_calico_takes_one(host: str, node: Node) -> None:
     """The addresses of the previous process stay with a warning, and leave when they do harm."""
     choices = local(V6), remote(FAR, 32)
-    node.keep(*choices)
+    node.reconcile(*choices)
     with closing(Node(host)) as upgraded:
         upgraded.calico = calico("first-found")
-        upgraded.keep(*choices)
+        upgraded.reconcile(*choices)
         assert {V6: "eth0", FAR: "kube-lb0"} == devices(upgraded)
         assert "will not be added to eth0 again" in upgraded.log.getvalue()
 
         upgraded.calico = [Detection(4, "first-found", FAR), Detection(6, "first-found", V6)]
-        upgraded.keep(*choices)
+        upgraded.reconcile(*choices)
         assert {FAR: "dummy-lb0"} == devices(upgraded)
         assert "make your BGP daemon export dummy-lb0" in upgraded.log.getvalue()
 

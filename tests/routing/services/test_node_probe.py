@@ -50,7 +50,7 @@ class Watcher:
         deadline = time.monotonic() + PATIENCE_S
         while not holds():
             assert time.monotonic() < deadline, self.log.getvalue()
-            self.now = within(self._namespace, lambda: self.probes.keep(self.targets, self.now))
+            self.now = within(self._namespace, lambda: self.probes.reconcile(self.targets, self.now))
             time.sleep(0.005)
 
 
@@ -98,4 +98,7 @@ def test_a_silence_ends_without_an_answer(segments: Segments, watcher: Watcher) 
     segments.cut("other")
     watcher.until(lambda: watcher.probes.probe_results.silent)
 
-    assert (float("inf"), ()) == (watcher.probes.keep([], watcher.now), watcher.probes.probe_results.silent)
+    assert (float("inf"), ()) == (
+        watcher.probes.reconcile([], watcher.now),
+        watcher.probes.probe_results.silent,
+    )

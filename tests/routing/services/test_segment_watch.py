@@ -40,7 +40,7 @@ def test_a_late_watcher_still_sends_all_probes() -> None:
     watcher = Watcher()
     watcher.run(5, NODE, GATEWAY)
 
-    assert not watcher.run(60 * len(STEADY.marks_ms), GATEWAY, late_s=60).silent
+    assert not watcher.run(60 * len(STEADY.probe_times_ms), GATEWAY, late_s=60).silent
     assert [NODE] == watcher.run(1, GATEWAY).silent
 
 

@@ -41,7 +41,7 @@ from weaveipam.core.protocol.values import (
     NAME_CHARACTERS_MAX,
 )
 from weaveipam.core.protocol.wording import listed
-from weaveipam.integrations.migration.cluster import SourcePool, texts
+from weaveipam.integrations.migration.cluster import SourcePool, format_ranges
 from weaveipam.integrations.migration.entries import Address, Attachment, SourceEntry
 from weaveipam.integrations.migration.range_index import RangeIndex, Ranges, as_range
 
@@ -173,7 +173,7 @@ class PoolAdopter:
         # A derived pool outlives its last NAD while addresses are in use.
         if source_pool.assignable is not None and (has_nad or any(map(_is_derived, pools))):
             return self._ensure_subnet_pools(source_pool, pools, is_running)
-        ranges = texts(source_pool.family, [source_pool.range])
+        ranges = format_ranges(source_pool.family, [source_pool.range])
         if not pools:
             return self._create(source_pool, [source_pool.range], source_pool.notes)
         if problem := _find_conflict(pools[0], source_pool):
@@ -204,7 +204,7 @@ class PoolAdopter:
                     f"pool {name} assigns {used} to Services, but whereabouts has allocated these addresses "
                     "to pods. Remove the overlap, and import again"
                 )
-                return _row(source_pool.name, texts(family, needed), Outcome.FAILED, problem)
+                return _row(source_pool.name, format_ranges(family, needed), Outcome.FAILED, problem)
             if overlap := _format_overlap(pool, family, needed):
                 notes.append(f"{overlap} is left out, because pool {name} assigns it to Services")
         missing = subtract(needed, _ranges_of(pools, family))
@@ -226,15 +226,15 @@ class PoolAdopter:
     ) -> dict[str, Any]:
         """Creates a pool with the given parts of a source pool, and returns its output row."""
         name, family = self._choose_name(source_pool.name), source_pool.family
-        ranges = texts(family, parts)
+        ranges = format_ranges(family, parts)
         settings = {"name": name, "ranges": ranges, "network": self._options.network, **source_pool.settings}
         if list(parts) != [source_pool.range]:
             settings |= _link_settings(source_pool)
             settings["labels"] = self._derived_labels(source_pool)
         to_reserve = (self._source_reservations, self._busy, self._unrecorded)
         reserved = [part for addresses in to_reserve for part in _inside(addresses, ranges, family)]
-        settings["reserve"] = [*settings.get("reserve", ()), *texts(family, union(reserved))]
-        if digest := self._digest(texts(family, [source_pool.range])):
+        settings["reserve"] = [*settings.get("reserve", ()), *format_ranges(family, union(reserved))]
+        if digest := self._digest(format_ranges(family, [source_pool.range])):
             settings["labels"] = {**settings.get("labels", {}), DIGEST_LABEL: digest}
         try:
             if self._options.dry_run:
@@ -269,10 +269,14 @@ class PoolAdopter:
     ) -> dict[str, Any]:
         """Adds the `missing` addresses to a pool, and reserves the `busy` ones in the same change."""
         name, family = pool["name"], source_pool.family
-        added = texts(family, missing)
+        added = format_ranges(family, missing)
         busy = union((*busy, *_inside(self._unrecorded, added, family)))
         tables = [
-            {"range": text, "reserve": texts(family, meeting(busy, part)), **_link_settings(source_pool)}
+            {
+                "range": text,
+                "reserve": format_ranges(family, meeting(busy, part)),
+                **_link_settings(source_pool),
+            }
             for text, part in zip(added, missing, strict=True)
         ]
         patch: Patch = {"ranges": [*pool["definition"]["ranges"], *tables]}
@@ -495,7 +499,7 @@ class PoolAdopter:
             for family in Family:
                 unallocated = union(_entry_ranges(entry for entry in pending if entry.address[0] is family))
                 if reserved := subtract(unallocated, subtract(unallocated, _reserved(pool, family))):
-                    ranges_by_pool.setdefault(pool["name"], []).extend(texts(family, reserved))
+                    ranges_by_pool.setdefault(pool["name"], []).extend(format_ranges(family, reserved))
         return ranges_by_pool
 
 
@@ -505,7 +509,7 @@ def _find_conflict(pool: Pool, source_pool: SourcePool) -> str:
     if overlap == (source_pool.range,):
         return ""
     return (
-        f"pool {name} has a part of these addresses: {', '.join(texts(source_pool.family, overlap))}. "
+        f"pool {name} has a part of these addresses: {', '.join(format_ranges(source_pool.family, overlap))}. "
         f"Give it all of them with weaveipam pool change {name} --range, and import again"
     )
 
@@ -543,7 +547,7 @@ def _link_settings(source_pool: SourcePool) -> dict[str, Any]:
 def _format_overlap(pool: Pool, family: Family, addresses: Sequence[Range]) -> str:
     """Formats the part of the sorted `addresses` that is in a pool, or returns "" if there is none."""
     parts = [part for whole in _of_family(pool["ranges"], family) for part in meeting(addresses, whole)]
-    return listed(texts(family, union(parts))) if parts else ""
+    return listed(format_ranges(family, union(parts))) if parts else ""
 
 
 def _ranges_of(pools: Iterable[Pool], family: Family) -> tuple[Range, ...]:
@@ -560,7 +564,9 @@ def _patch(pool: Pool, reserved: Mapping[Family, tuple[Range, ...]]) -> Patch:
     """Returns the patch that sets a pool's reservations, which is empty if they already match."""
     if all(reserved[family] == _reserved(pool, family) for family in Family):
         return {}
-    return {"reserve": [text for family in Family for text in texts(family, reserved[family])] or None}
+    return {
+        "reserve": [text for family in Family for text in format_ranges(family, reserved[family])] or None
+    }
 
 
 def _digest_of(pool: Pool) -> str:

@@ -327,7 +327,7 @@ class InstanceController:
             if ref in agenda.exhausted:  # its status already reports this
                 agenda.note(ref, None, Reason.EXHAUSTED)
                 return
-            if claim.hint is None and await self._planner.kept(claim) is None:
+            if claim.hint is None and await self._planner.lookup_satisfying(claim) is None:
                 raise PlanError(Reason.EXHAUSTED, no_space[shape_of(claim)])
         try:
             holding = await self._planner.claim(claim, is_known=bool(objects.status_prefix(item)))

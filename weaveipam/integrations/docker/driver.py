@@ -284,8 +284,8 @@ class Driver:
                 wait=wait_s,
             )
         except InUseError:
-            found = await self._client.lookup(address, network=subnet.network, partial=True, wait=wait_s)
-            for holder in found.allocations:
+            lookup = await self._client.lookup(address, network=subnet.network, partial=True, wait=wait_s)
+            for holder in lookup.allocations:
                 if holder.key.startswith(PREFIX):
                     raise CallError(
                         f"{address} is in use by key {holder.key} at {holder.node}. Stop that container, or "

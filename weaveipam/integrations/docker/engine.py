@@ -106,12 +106,12 @@ class Engine:
             raise EngineError("there is no connection to dockerd")
         try:
             # The list omits containers, so each network has to be inspected separately.
-            found = [
-                await self._get(f"/networks/{listed['Id']}", may_be_gone=True)
-                for listed in await self._get("/networks")
-                if listed["IPAM"]["Driver"] not in _BUILT_IN_DRIVERS
+            documents = [
+                await self._get(f"/networks/{summary['Id']}", may_be_gone=True)
+                for summary in await self._get("/networks")
+                if summary["IPAM"]["Driver"] not in _BUILT_IN_DRIVERS
             ]
-            return [_parse_network(document) for document in found if document is not None]
+            return [_parse_network(document) for document in documents if document is not None]
         except (KeyError, TypeError, ValueError) as error:  # containers must still get addresses
             raise EngineError(f"cannot read dockerd's networks: {error!r}. Please {REPORT_BUG}") from None
 
@@ -124,10 +124,13 @@ class Engine:
         filters = quote(json.dumps({"status": ["exited"], "network": networks}))
         errors = {}
         try:
-            for listed in await self._get(f"/containers/json?all=1&filters={filters}"):
-                found = await self._get(f"/containers/{listed['Id']}/json", may_be_gone=True)
-                if found is not None and found["HostConfig"]["RestartPolicy"]["Name"] not in {"", "no"}:
-                    errors[found["Name"].lstrip("/")] = found["State"].get("Error", "")
+            for summary in await self._get(f"/containers/json?all=1&filters={filters}"):
+                container = await self._get(f"/containers/{summary['Id']}/json", may_be_gone=True)
+                if container is not None and container["HostConfig"]["RestartPolicy"]["Name"] not in {
+                    "",
+                    "no",
+                }:
+                    errors[container["Name"].lstrip("/")] = container["State"].get("Error", "")
         except (KeyError, TypeError) as error:
             raise EngineError(f"cannot read dockerd's containers: {error!r}. Please {REPORT_BUG}") from None
         return errors

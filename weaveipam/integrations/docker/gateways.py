@@ -74,8 +74,8 @@ class Gateways:
         A durable allocation belongs to the driver on another host, or an operator has created it for a
         router.
         """
-        found = await self._client.lookup(address, network=pool.network, partial=True, wait=WAIT_S)
-        for holder in found.allocations:
+        lookup = await self._client.lookup(address, network=pool.network, partial=True, wait=WAIT_S)
+        for holder in lookup.allocations:
             if not holder.durable:
                 raise CallError(
                     f"{address} is in use by key {holder.key} at {holder.node}. "

@@ -41,11 +41,11 @@ def endpoint_of(allocation: Allocation) -> Endpoint | None:
     return Endpoint(allocation.addresses[0].address, mac)
 
 
-def matches(endpoints: Iterable[Endpoint]) -> set[Endpoint]:
+def endpoint_variants(endpoints: Iterable[Endpoint]) -> set[Endpoint]:
     """
     Returns the values that `endpoint_of` can have for the allocations of these endpoints.
 
     An allocation may not be labelled with its MAC address yet, so the result contains each endpoint twice:
     with its real MAC address, and with `UNKNOWN_MAC`.
     """
-    return {each for endpoint in endpoints for each in (endpoint, endpoint._replace(mac=UNKNOWN_MAC))}
+    return {variant for endpoint in endpoints for variant in (endpoint, endpoint._replace(mac=UNKNOWN_MAC))}

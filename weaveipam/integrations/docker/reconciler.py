@@ -19,12 +19,12 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.docker.engine import Endpoint, Engine, Network
 from weaveipam.integrations.docker.errors import NO_DAEMON, CallError, EngineError, NoDaemonError
 from weaveipam.integrations.docker.gateways import WAIT_S, Gateways
-from weaveipam.integrations.docker.keys import UNKNOWN_MAC, endpoint_of, labels_of, matches, new_key
+from weaveipam.integrations.docker.keys import UNKNOWN_MAC, endpoint_of, endpoint_variants, labels_of, new_key
 from weaveipam.integrations.docker.releases import Releases
 from weaveipam.integrations.docker.subnets import choose, default_gateway, pool_names
 from weaveipam.system.log import PlainLog
 
-LISTED_AFTER_S = 0.3
+LISTING_DELAY_S = 0.3
 """Seconds to allow, after an address request, for dockerd to list the new container."""
 
 
@@ -67,7 +67,7 @@ class Reconciler:
 
     def note_container(self) -> None:
         """Schedules a round, which labels a new container's allocation with its name and MAC address."""
-        asyncio.get_running_loop().call_later(LISTED_AFTER_S, self._is_due.set)
+        asyncio.get_running_loop().call_later(LISTING_DELAY_S, self._is_due.set)
 
     async def run(self) -> None:
         """Runs rounds until it is cancelled."""
@@ -96,15 +96,15 @@ class Reconciler:
             ]
             await self._update_labels(networks, dict(allocated))
         # Endpoints of other drivers count too, in case dockerd also knows this driver by a second name.
-        used = matches(endpoint for network in networks for endpoint in network.endpoints)
+        used = endpoint_variants(endpoint for network in networks for endpoint in network.endpoints)
         await self._release_unused(
             [allocation for endpoint, allocation in allocated if endpoint not in used], now
         )
         own_networks = [network for network in networks if network.ipam_driver == self._name]
-        pools, known = await self._client.pools() if own_networks else [], dict(allocated)
+        pools, by_endpoint = await self._client.pools() if own_networks else [], dict(allocated)
         warnings = {}
         for network in own_networks:
-            if problems := await self._protect(network, pools, known):
+            if problems := await self._protect(network, pools, by_endpoint):
                 detail = "; ".join(problems)
                 warnings[network.name] = Report.error(
                     "docker-unprotected", network=network.name, detail=detail
@@ -113,7 +113,9 @@ class Reconciler:
         if own_networks:
             await self._start_failed_containers(own_networks)
 
-    async def _update_labels(self, networks: Sequence[Network], known: Mapping[Endpoint, Allocation]) -> None:
+    async def _update_labels(
+        self, networks: Sequence[Network], by_endpoint: Mapping[Endpoint, Allocation]
+    ) -> None:
         """
         Labels allocations with the names and MAC addresses of their containers.
 
@@ -122,17 +124,22 @@ class Reconciler:
         """
         for network in networks:
             for endpoint, name in network.endpoints.items():
-                found = known.get(endpoint) or known.get(endpoint._replace(mac=UNKNOWN_MAC))
+                allocation = by_endpoint.get(endpoint) or by_endpoint.get(endpoint._replace(mac=UNKNOWN_MAC))
                 labels = labels_of(endpoint.mac, name)
-                if found is None or found.labels == labels or not name:
+                if allocation is None or allocation.labels == labels or not name:
                     continue
-                pool = found.addresses[0].pool
+                pool = allocation.addresses[0].pool
                 # Separate networks can contain the same address.
                 if pool not in pool_names(network.options):
                     continue
                 with suppress(RefusedError):  # the next round tries again
                     await self._client.claim(
-                        found.key, endpoint.address, pool=pool, network=found.network, labels=labels, wait=0
+                        allocation.key,
+                        endpoint.address,
+                        pool=pool,
+                        network=allocation.network,
+                        labels=labels,
+                        wait=0,
                     )
 
     async def _start_failed_containers(self, networks: Sequence[Network]) -> None:
@@ -161,7 +168,7 @@ class Reconciler:
                 self._log(Report.info("docker-collected", key=allocation.key, address=address))
 
     async def _protect(
-        self, network: Network, pools: Sequence[Pool], known: Mapping[Endpoint, Allocation]
+        self, network: Network, pools: Sequence[Pool], by_endpoint: Mapping[Endpoint, Allocation]
     ) -> list[str]:
         """Allocates the addresses that a Docker network uses without an allocation. Returns any errors."""
         problems = []
@@ -174,7 +181,7 @@ class Reconciler:
                 problems.append(str(error))
         for endpoint, name in network.endpoints.items():
             try:
-                if matches([endpoint]).isdisjoint(known):
+                if endpoint_variants([endpoint]).isdisjoint(by_endpoint):
                     pool, _ = choose(pools, network.options, 0, str(endpoint.address))
                     await self._adopt(endpoint, name, pool)
             except (CallError, RefusedError) as error:

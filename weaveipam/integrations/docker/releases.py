@@ -13,7 +13,7 @@ from weaveipam.client.results import IPAddress
 from weaveipam.core.protocol.reports import Report
 from weaveipam.integrations.docker.engine import Engine
 from weaveipam.integrations.docker.errors import EngineError, NoDaemonError
-from weaveipam.integrations.docker.keys import endpoint_of, matches
+from weaveipam.integrations.docker.keys import endpoint_of, endpoint_variants
 from weaveipam.system.log import PlainLog
 
 PAUSE_S = 0.5
@@ -93,14 +93,14 @@ class Releases:
         Only an allocation that the driver created is released, and only if dockerd no longer lists its
         container.
         """
-        found = await self._client.lookup(release.address, network=release.network, local=True)
-        for allocation in found.allocations:
+        lookup = await self._client.lookup(release.address, network=release.network, local=True)
+        for allocation in lookup.allocations:
             if (endpoint := endpoint_of(allocation)) is not None:
                 # dockerd's API does not respond while dockerd starts or shuts down. The container list cannot
                 # be checked then, so release the address as requested.
                 with suppress(EngineError):
                     networks = await self._engine.networks()
-                    if any(endpoint in matches(network.endpoints) for network in networks):
+                    if any(endpoint in endpoint_variants(network.endpoints) for network in networks):
                         return None
                 return allocation.key
         return None

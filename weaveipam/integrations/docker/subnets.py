@@ -113,12 +113,12 @@ def _requested_pools(pools: Sequence[Pool], options: Mapping[str, str]) -> list[
     if unknown := sorted(set(options) - {OPTION}):
         raise CallError(f"there is no option {unknown[0]}. The only one is --ipam-opt {OPTION}=NAME")
     by_name = {pool.name: pool for pool in pools}
-    known = f"The pools are: {listed(sorted(by_name))}" if pools else "Create one: weaveipam pool create"
+    advice = f"The pools are: {listed(sorted(by_name))}" if pools else "Create one: weaveipam pool create"
     if not options.get(OPTION):
-        raise CallError(f"the network specifies no pool. Add --ipam-opt {OPTION}=NAME. {known}")
+        raise CallError(f"the network specifies no pool. Add --ipam-opt {OPTION}=NAME. {advice}")
     names = pool_names(options)
     if missing := [name for name in names if name not in by_name]:
-        raise CallError(f"there is no pool {missing[0]}. {known}")
+        raise CallError(f"there is no pool {missing[0]}. {advice}")
     return [by_name[name] for name in names]
 
 

@@ -22,7 +22,7 @@ class CallLimit:
         self._streams: set[asyncio.Timeout] = set()
 
     @contextmanager
-    def counted(self, kind: str) -> Iterator[None]:
+    def count(self, kind: str) -> Iterator[None]:
         """Counts the `with` block as one of the `calls` or `streams`. Raises `RefusedError` at the limit."""
         if self._counts[kind] >= self._calls_max:
             detail = f"{self._calls_max} {kind} are in progress. Try again later, or raise --max-calls."
@@ -38,7 +38,7 @@ class CallLimit:
         """Counts the `with` block as a stream, which `end_streams` interrupts with a `RefusedError`."""
         limit = asyncio.timeout(None)
         try:
-            with self.counted("streams"):
+            with self.count("streams"):
                 async with limit:
                     self._streams.add(limit)
                     yield

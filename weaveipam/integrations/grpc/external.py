@@ -74,13 +74,13 @@ class ExternalManager(ExternalIpam):
         self._methods = schemas.purelb().methods
         self._channel: grpc.aio.Channel | None = None
 
-    async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
+    async def allocate(self, request: AddressRequest) -> Sequence[str]:
         """Returns the requested addresses in request order, ignoring any others in the server's response."""
-        exact = _parse(wanted.addresses, "the Service asks for")
-        families = {"want_ipv4": Family.V4 in wanted.families, "want_ipv6": Family.V6 in wanted.families}
+        exact = _parse(request.addresses, "the Service asks for")
+        families = {"want_ipv4": Family.V4 in request.families, "want_ipv6": Family.V6 in request.families}
         selector = {"explicit": {"ips": _format_addresses(exact)}} if exact else {"families": families}
         response = await self._call(
-            "Allocate", service=wanted.service, sharing_key=wanted.sharing_key, **selector
+            "Allocate", service=request.service, sharing_key=request.sharing_key, **selector
         )
         returned = _parse((entry.ip for entry in response.ips), f"{self._server} responded with")
         if not returned:
@@ -92,10 +92,10 @@ class ExternalManager(ExternalIpam):
         first: dict[Family, int] = {}
         for family, address in returned:
             first.setdefault(family, address)
-        for family in wanted.families:
+        for family in request.families:
             if family not in first:
                 raise self._missing_address_error(returned, f"an IPv{family:d} address")
-        return _format_addresses((family, first[family]) for family in wanted.families or first)
+        return _format_addresses((family, first[family]) for family in request.families or first)
 
     async def release(self, service: str, address: str | None = None) -> None:
         """Releases one address of a Service, or all of its addresses if `address` is None."""
@@ -134,12 +134,12 @@ class ExternalManager(ExternalIpam):
             self._channel = grpc.aio.insecure_channel(f"unix:{quote(self._socket)}", _OPTIONS)
         channel, method = self._channel, self._methods[name]
         call = channel.unary_unary(method.path, method.request.SerializeToString, method.response.FromString)
-        request = method.request(pool=self._pool, **fields)
+        message = method.request(pool=self._pool, **fields)
         started = time.monotonic()
         while True:
             was_ready = channel.get_state() == grpc.ChannelConnectivity.READY
             try:
-                response = await call(request, timeout=started + self._deadline_s - time.monotonic())
+                response = await call(message, timeout=started + self._deadline_s - time.monotonic())
             except grpc.aio.AioRpcError as error:
                 if error.code() != grpc.StatusCode.UNAVAILABLE:
                     raise self._convert_error(error) from None

@@ -99,7 +99,7 @@ class Handlers:
             async with self._serving_call(method, context):
                 if not is_limited:
                     return _encode(method, await call(_decode(method, request)))
-                with self.limit.counted("calls"):
+                with self.limit.count("calls"):
                     return _encode(method, await call(_decode(method, request)))
 
         return grpc.unary_unary_rpc_method_handler(handle)

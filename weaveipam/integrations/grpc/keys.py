@@ -72,48 +72,50 @@ class Keys:
             )
         return cls(daemon, pools[pool], status["pools"])
 
-    async def provide(self, name: str, addresses: str, **settings: object) -> str:
+    async def ensure_pool(self, name: str, addresses: str, **settings: object) -> str:
         """
         Returns the name of the pool that overlaps the IPv6 range `addresses`, creating one if necessary.
 
         A new pool is called `name` in the default network, and `name-NETWORK` in any other. If a pool of that
         name exists already, a number is appended.
         """
-        if (found := self._pool_with(addresses)) is not None:
-            return found
-        taken = {pool["name"] for pool in self._pools}
+        if (existing_name := self._find_overlapping_pool(addresses)) is not None:
+            return existing_name
+        used_names = {pool["name"] for pool in self._pools}
         name = name if self._network == DEFAULT_NETWORK else f"{name}-{self._network}"
         names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
-        name = next(name for name in names if name not in taken)
+        name = next(name for name in names if name not in used_names)
         creation = operations.create_pool(name, [addresses], wait=WAIT_S, network=self._network, **settings)
         try:
             created = (await self._daemon.document(creation))["pool"]
         except DaemonError as error:
             self._pools = await self._daemon.pool_documents()
-            if (found := self._pool_with(addresses)) is not None:  # a concurrent call has created it
-                return found
+            if (
+                existing_name := self._find_overlapping_pool(addresses)
+            ) is not None:  # a concurrent call has created it
+                return existing_name
             raise RefusedError(error.reason, f"cannot create the pool {name}: {error.detail}") from None
         self._pools.append(created)
         return name
 
     async def find(self, key: str) -> KeyEntry | None:
         """Returns the allocation of a key, or None. Only the daemon responsible for the key is queried."""
-        listed = await ask_owner(self._daemon, cluster_name(key), network=self._network, wait=WAIT_S)
-        return _first(listed, key=key)
+        listing = await ask_owner(self._daemon, cluster_name(key), network=self._network, wait=WAIT_S)
+        return _first(listing, key=key)
 
-    async def holder(self, address: str) -> KeyEntry | None:
+    async def find_by_address(self, address: str) -> KeyEntry | None:
         """Returns the allocation of an address, or None if the address is not allocated."""
         return _first(await self._daemon.listing(within=address, network=self._network, wait=WAIT_S))
 
-    async def another(self, label: str, value: str, *, than: str) -> KeyEntry | None:
+    async def find_other(self, label: str, value: str, *, except_key: str) -> KeyEntry | None:
         """
         Returns an allocation that has the given label, ignoring the one whose key is `except_key`.
 
         If none is found, but a daemon that might store one has not responded, this raises `RefusedError`
         instead of returning None.
         """
-        listed = await list_named(self._daemon, label=f"{label}={value}", network=self._network, wait=WAIT_S)
-        return _first(listed, other_than=than)
+        listing = await list_named(self._daemon, label=f"{label}={value}", network=self._network, wait=WAIT_S)
+        return _first(listing, other_than=except_key)
 
     async def allocate(
         self, key: str, labels: Mapping[str, str], pool: str, wanted: str | Family | None = None
@@ -139,26 +141,31 @@ class Keys:
         except IncompleteError as error:
             _require_all_responded(error.unanswered)
 
-    def _pool_with(self, addresses: str) -> str | None:
-        family, wanted = parse_range(addresses)
+    def _find_overlapping_pool(self, addresses: str) -> str | None:
+        family, target_range = parse_range(addresses)
         for pool in self._pools:
             texts = pool["ranges"] if pool["network"] == self._network else ()
             ranges = (parse_range(text) for text in texts if ":" in text)
-            if any(range_family is family and wanted.meet(pool_range) for range_family, pool_range in ranges):
+            if any(
+                range_family is family and target_range.meet(pool_range)
+                for range_family, pool_range in ranges
+            ):
                 return pool["name"]
         return None
 
 
-def _first(listed: Listed, *, key: str | None = None, other_than: str = "") -> KeyEntry | None:
+def _first(listing: Listed, *, key: str | None = None, other_than: str = "") -> KeyEntry | None:
     """
     Returns the first allocation that has the key `key`, if given, and not the key `other_than`.
 
     Raises `RefusedError` if there is no such allocation, but some daemons have not responded.
     """
-    for found in listed.allocations:
-        if key in {None, found.key} and found.key != other_than:
-            return KeyEntry(found.key, str(found.addresses[0].address), found.labels, found.node or "")
-    _require_all_responded(listed.unanswered)
+    for allocation in listing.allocations:
+        if key in {None, allocation.key} and allocation.key != other_than:
+            return KeyEntry(
+                allocation.key, str(allocation.addresses[0].address), allocation.labels, allocation.node or ""
+            )
+    _require_all_responded(listing.unanswered)
     return None
 
 

@@ -21,7 +21,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.handlers import Fields
 from weaveipam.integrations.grpc.schemas import Message
-from weaveipam.integrations.grpc.watch import BEHIND_MAX
+from weaveipam.integrations.grpc.watch import QUEUED_EVENTS_MAX
 from weaveipam.integrations.nephio.errors import PlanError
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import Holding, InstanceName, Owner
@@ -50,12 +50,11 @@ class LostClaims:
         """Maps each client's notification queue to the owner kind (`GVK`) that the client watches."""
         self._revision, self._swept_at = "", -math.inf
         self._unchecked: set[InstanceName] = set()
-        """The network instances whose claims still have to be checked."""
         """The network instances whose check is due or has failed."""
-        self._expiry_refusal: PlanError | None = None
+        self._expiry_error: PlanError | None = None
         """The error from the last attempt to delete expired claims, or None if it succeeded."""
 
-    def note(self, holding: Holding, header: Message) -> None:
+    def track(self, holding: Holding, header: Message) -> None:
         """Starts tracking a served claim. `header` is sent to the watchers if the claim is lost."""
         # Copy the header, because the original would keep its whole request in memory.
         copy = type(header).FromString(header.SerializeToString())
@@ -81,14 +80,14 @@ class LostClaims:
         Raises:
             RefusedError: the client has fallen too far behind.
         """
-        queue: asyncio.Queue[Message] = asyncio.Queue(BEHIND_MAX)
+        queue: asyncio.Queue[Message] = asyncio.Queue(QUEUED_EVENTS_MAX)
         self._watchers[queue] = kind
         try:
             while queue in self._watchers or not queue.empty():
                 yield {"header": await queue.get(), "statusCode": "Unknown"}
         finally:
             self._watchers.pop(queue, None)
-        detail = f"this watch was {BEHIND_MAX} events behind. Watch again, and repeat all claims."
+        detail = f"this watch was {QUEUED_EVENTS_MAX} events behind. Watch again, and repeat all claims."
         raise RefusedError(Reason.OVERLOADED, detail)
 
     async def follow(self, report: Callable[[Report], None]) -> None:
@@ -112,10 +111,10 @@ class LostClaims:
         is_due = now - self._swept_at >= SWEEP_S
         if is_due and self._expires:
             try:
-                self._expiry_refusal = None
+                self._expiry_error = None
                 await self._planner.expire()
             except PlanError as error:
-                self._expiry_refusal = error
+                self._expiry_error = error
         if self._tracked:
             revision = await self._planner.revision()
             if is_due or revision != self._revision:
@@ -123,15 +122,15 @@ class LostClaims:
                 self._revision = revision
         if is_due:
             self._swept_at = now
-        refusal = self._expiry_refusal
+        first_error = self._expiry_error
         for instance in sorted(self._unchecked):
             try:
                 await self._notify_stale(instance)
                 self._unchecked.discard(instance)
             except PlanError as error:  # an unreachable daemon must not block the other instances
-                refusal = refusal or error
-        if refusal is not None:
-            raise refusal.with_traceback(None)
+                first_error = first_error or error
+        if first_error is not None:
+            raise first_error.with_traceback(None)
 
     async def _notify_stale(self, instance: InstanceName) -> None:
         """Notifies the watchers of an instance's lost claims, and drops any watcher whose queue is full."""

@@ -74,7 +74,7 @@ class _Calls:
         document = _parse_spec(request)
         ttl_s = _ttl_s(request.expiryTime) if self._expires else None
         holding = await self._planner.claim(read_claim(document), ttl_s=ttl_s)
-        self._lost.note(holding, request.header)
+        self._lost.track(holding, request.header)
         return _response(request, document, holding)
 
     async def get_claim(self, request: Message) -> Fields:
@@ -82,7 +82,7 @@ class _Calls:
         query = read_query(document)
         holding = await self._planner.query(query)
         if holding.owner == query.owner:  # otherwise this header would replace the real owner's header
-            self._lost.note(holding, request.header)
+            self._lost.track(holding, request.header)
         return _response(request, document, holding)
 
     async def delete_claim(self, request: Message) -> Fields:

@@ -81,10 +81,10 @@ class _Calls:
 
 def _parse_service(text: str) -> tuple[str, str]:
     """Splits `NAMESPACE/NAME` into its two parts. Raises `RefusedError` if it is malformed."""
-    found = _SERVICE.fullmatch(text)
-    if found is None or not text.isprintable():
+    match = _SERVICE.fullmatch(text)
+    if match is None or not text.isprintable():
         raise RefusedError(Reason.INVALID, f"service: expected NAMESPACE/NAME, not {text[:100]!r}")
-    return found[1], found[2]
+    return match[1], match[2]
 
 
 def _check_sharing_key(key: str) -> None:

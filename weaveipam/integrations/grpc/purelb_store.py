@@ -62,14 +62,14 @@ class ServiceStore:
         self._locks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = WeakValueDictionary()
 
     async def allocate(
-        self, holder: PoolService, wanted: Mapping[Family, str | None], sharing_key: str
+        self, holder: PoolService, requested: Mapping[Family, str | None], sharing_key: str
     ) -> list[str]:
         """
-        Returns an address for each wanted family: the Service's current address, or else a new one.
+        Returns an address for each requested family: the Service's current address, or else a new one.
 
         Args:
             holder: The Service.
-            wanted: For each family, a specific address in canonical form, or None for any address.
+            requested: For each family, a specific address in canonical form, or None for any address.
             sharing_key: The Service's sharing key, if any. It affects only new addresses.
 
         Raises:
@@ -77,43 +77,45 @@ class ServiceStore:
                 released again if the daemons allow that.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
-            return await _run_to_completion(self._allocate(holder, wanted, sharing_key))
+            return await _run_to_completion(self._allocate(holder, requested, sharing_key))
 
-    async def release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
+    async def release(self, holder: PoolService, requested: Mapping[Family, str | None]) -> None:
         """
         Releases the given addresses, if the Service has them. Raises `RefusedError`.
 
-        A value of None in `wanted` matches any address of that family.
+        A value of None in `requested` matches any address of that family.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
-            await _run_to_completion(self._release(holder, wanted))
+            await _run_to_completion(self._release(holder, requested))
 
     async def addresses(self, holder: PoolService) -> dict[Family, str]:
         """Returns the Service's current address for each family. Raises `RefusedError`."""
         return {family: address for family in Family if (address := await _address(holder, family))}
 
     async def _allocate(
-        self, holder: PoolService, wanted: Mapping[Family, str | None], sharing_key: str
+        self, holder: PoolService, requested: Mapping[Family, str | None], sharing_key: str
     ) -> list[str]:
-        held = {family: address for family in wanted if (address := await _address(holder, family))}
-        for family, address in held.items():
-            if wanted[family] not in {None, address}:
+        addresses = {family: address for family in requested if (address := await _address(holder, family))}
+        for family, address in addresses.items():
+            if requested[family] not in {None, address}:
                 raise RefusedError(
                     Reason.CONFLICT,
                     f"Service {holder.namespace}/{holder.name} has {address} already. "
-                    f"Release it before you ask for {wanted[family]}.",
+                    f"Release it before you ask for {requested[family]}.",
                 )
         attempted: dict[Family, None] = {}
         try:
-            for family in [family for family in wanted if family not in held]:
+            for family in [family for family in requested if family not in addresses]:
                 attempted[family] = None
-                held[family] = await self._allocate_family(holder, family, wanted[family], sharing_key)
+                addresses[family] = await self._allocate_family(
+                    holder, family, requested[family], sharing_key
+                )
         except DaemonError:
             # If the rollback fails too, the new addresses stay allocated to the Service until its next call.
             with suppress(DaemonError):
                 await self._release(holder, attempted)
             raise
-        return [held[family] for family in wanted]
+        return [addresses[family] for family in requested]
 
     async def _allocate_family(
         self, holder: PoolService, family: Family, address: str | None, sharing_key: str
@@ -126,7 +128,7 @@ class ServiceStore:
             return await keys.allocate(holder.key(family), holder.labels, keys.pool, address or family)
         async with self._lock("sharing", keys.pool, sharing_key):
             shared = await _shared_key(keys, family, address, sharing_key)
-            shares = await keys.provide(
+            shares = await keys.ensure_pool(
                 SHARES_POOL, SHARES_RANGE, manual=True, gateway="none", labels=MANAGED
             )
             labels = {SHARING_LABEL: sharing_key, **MANAGED}
@@ -135,16 +137,16 @@ class ServiceStore:
             )
             return await keys.allocate(shared, labels, keys.pool, address or family)
 
-    async def _release(self, holder: PoolService, wanted: Mapping[Family, str | None]) -> None:
+    async def _release(self, holder: PoolService, requested: Mapping[Family, str | None]) -> None:
         """Releases the given addresses. If one release fails, the others still run before this raises."""
-        refusals: list[DaemonError] = []
-        for family, address in wanted.items():
+        errors: list[DaemonError] = []
+        for family, address in requested.items():
             try:
                 await self._release_family(holder, family, address)
             except DaemonError as error:
-                refusals.append(error)
-        if refusals:
-            raise refusals[0]
+                errors.append(error)
+        if errors:
+            raise errors[0]
 
     async def _release_family(self, holder: PoolService, family: Family, address: str | None) -> None:
         """Releases a Service's address or share. The last share also releases the shared address."""
@@ -161,7 +163,7 @@ class ServiceStore:
             if shared is not None:
                 if address not in {None, shared.address}:
                     return
-                if await keys.another(SHARE_OF, shared.key, than=entry.key) is None:
+                if await keys.find_other(SHARE_OF, shared.key, except_key=entry.key) is None:
                     await keys.release(shared)
             await keys.release(entry)
 
@@ -187,7 +189,7 @@ async def _shared_key(keys: Keys, family: Family, address: str | None, sharing_k
     base_key = f"service/shared/grpc/{keys.pool}/ipv{family:d}-{digest}"
     if address is None:
         return base_key
-    holder = await keys.holder(address)
+    holder = await keys.find_by_address(address)
     if holder is not None and holder.key.startswith(base_key):
         return holder.key
     return base_key if await keys.find(base_key) is None else f"{base_key}-{address}"

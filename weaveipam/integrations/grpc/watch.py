@@ -19,7 +19,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 
-BEHIND_MAX = 10_000
+QUEUED_EVENTS_MAX = 10_000
 """The most events that can be queued for one watcher. A watcher that falls further behind is dropped."""
 POLL_S = 300.0
 """Seconds that one long poll waits at the daemon if nothing changes."""
@@ -27,7 +27,7 @@ POLL_S = 300.0
 Event: TypeAlias = tuple[str, Document | None]
 """The name of a `WatchEvent.Type`, and the allocation that it concerns (None for `SYNCED`)."""
 
-_VOLATILE = dict.fromkeys(("expires_in", "expires_at"))
+_NO_EXPIRY = dict.fromkeys(("expires_in", "expires_at"))
 """Null values for the expiry fields, which a renewal changes without appearing in the change feed."""
 
 
@@ -120,10 +120,10 @@ class _Mirror:
         status = await self._daemon.status()
         self._node = {"node": status["name"], "node_incarnation": status["incarnation"]}
         # This endpoint reads one page at a time, so the daemon can serve other clients in between.
-        listed = await self._daemon.document(operations.allocations(node=status["name"]).request())
-        if listed["unanswered"]:
-            raise RefusedError(Reason.NOT_READY, listed["unanswered"][0]["why"])
-        for allocation in listed["allocations"]:
+        listing = await self._daemon.document(operations.allocations(node=status["name"]).request())
+        if listing["unanswered"]:
+            raise RefusedError(Reason.NOT_READY, listing["unanswered"][0]["why"])
+        for allocation in listing["allocations"]:
             self._apply(allocation["network"], allocation["key"], allocation)
         return await self._apply_changes(position, 0.0)
 
@@ -145,7 +145,7 @@ class _Mirror:
     def _apply(self, network: str, key: str, allocation: Document | None) -> None:
         old, new = self.allocations.pop((network, key), None), None
         if allocation is not None:
-            new = self.allocations[network, key] = {**allocation, **self._node, **_VOLATILE}
+            new = self.allocations[network, key] = {**allocation, **self._node, **_NO_EXPIRY}
         for watcher in self.watchers:
             watcher.notify(old, new)
 
@@ -153,7 +153,7 @@ class _Mirror:
 class Watchers:
     """All watches of this process. While there are none, it keeps no copy and does not poll the daemon."""
 
-    def __init__(self, daemon: InternalClient, behind_max: int = BEHIND_MAX) -> None:
+    def __init__(self, daemon: InternalClient, behind_max: int = QUEUED_EVENTS_MAX) -> None:
         self._daemon = daemon
         self._behind_max = behind_max
         self._mirror: _Mirror | None = None

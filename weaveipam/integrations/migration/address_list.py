@@ -16,7 +16,7 @@ from typing import NamedTuple
 from ring.address import Family, format_address, parse_address
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import ADDRESSES_MAX
-from weaveipam.integrations.migration.entries import Address, Fault, Findings, SourceEntry, short
+from weaveipam.integrations.migration.entries import Address, Fault, Findings, SourceEntry, quote_short
 from weaveipam.integrations.migration.headings import Columns, columns_of
 
 PREFIX = "imported/"
@@ -102,8 +102,8 @@ def read_list(text: bytes, name: str) -> Findings:
         try:
             if number in titles:
                 _check_title(line)
-            elif not entries and (found := _parse_header(where, line)):
-                header = found
+            elif not entries and (candidate := _parse_header(where, line)):
+                header = candidate
             elif header and header.is_needed_for(line):
                 entries += _parse_row(where, header, line, (following for _, following in lines))
             else:
@@ -118,7 +118,7 @@ def read_list(text: bytes, name: str) -> Findings:
         why = "no line below this one has an address; write ADDRESS KEY on each line"
         faults.append(Fault(header.where, why))
     facts = {
-        "ignored_columns": ", ".join(map(short, header.columns.ignored)) if header else "",
+        "ignored_columns": ", ".join(map(quote_short, header.columns.ignored)) if header else "",
         "skipped_title_lines": ", ".join(map(str, sorted(titles))),
     }
     return Findings(tuple(entries), tuple(faults), {fact: value for fact, value in facts.items() if value})
@@ -156,10 +156,10 @@ def _find_header(lines: Sequence[str]) -> int | None:
     # `hosts` counts the lines with a host address so far. A candidate with a separator beats one without.
     best, best_width, hosts = None, (False, 0), 0
     for index, line in enumerate(lines):
-        if found := _parse_header("", line):
+        if candidate := _parse_header("", line):
             if 2 * hosts > index:  # the lines above are a list without a header
                 break
-            width = bool(found.separator), sum(map(bool, found.columns.names))
+            width = bool(candidate.separator), sum(map(bool, candidate.columns.names))
             if width > best_width:
                 best, best_width = index, width
         elif _mentions_host(line):
@@ -188,7 +188,7 @@ def _check_title(line: str) -> None:
         return
     if is_entry:
         raise ValueError(
-            f"{short(line.strip())} is above the header, so it was not imported; "
+            f"{quote_short(line.strip())} is above the header, so it was not imported; "
             "move it below the header if the address is in use, or else delete the line"
         )
 
@@ -249,7 +249,7 @@ def _parse_row(where: str, header: _Header, line: str, following: Iterator[str])
     texts = [values[index] for index in columns.addresses if values.get(index)]
     if not texts:
         raise ValueError(
-            f"the line has no address in the column {short(columns.names[columns.addresses[0]])}"
+            f"the line has no address in the column {quote_short(columns.names[columns.addresses[0]])}"
         )
     return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
 
@@ -298,7 +298,7 @@ def _without_comment(text: str, pattern: re.Pattern[str]) -> str:
     head = text.partition("#")[0].strip()
     if _is_address(head):
         return head
-    end = next((found.start() for found in pattern.finditer(text) if found[0] == "#"), None)
+    end = next((match.start() for match in pattern.finditer(text) if match[0] == "#"), None)
     return text[:end].strip()
 
 
@@ -337,7 +337,7 @@ def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
     is_same_address = key in {text.partition("/")[0] for text in texts} or key in texts
     if not is_same_address and (_is_address(key) or _DOTTED.fullmatch(key)):
         raise ValueError(
-            f"{short(key)} is a second address, not a key; give each address a line, or {_NAME_COLUMNS}"
+            f"{quote_short(key)} is a second address, not a key; give each address a line, or {_NAME_COLUMNS}"
         )
     return [SourceEntry(where, address, key or PREFIX + format_address(*address)) for address in addresses]
 
@@ -375,7 +375,7 @@ def read_address(text: str) -> Address:
     try:
         family, address = parse_address(head)
     except ValueError:
-        raise ValueError(f"{short(text)} is not an address") from None
+        raise ValueError(f"{quote_short(text)} is not an address") from None
     if slash and length not in _LENGTHS[: family.bits + 1]:
-        raise ValueError(f"{short(text)} has no prefix length after the slash")
+        raise ValueError(f"{quote_short(text)} has no prefix length after the slash")
     return family, address

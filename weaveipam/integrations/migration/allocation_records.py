@@ -76,7 +76,7 @@ class AllocationRecord:
     @property
     def ranges(self) -> frozenset[tuple[Family, Range]]:
         """The set of allocated ranges, without their pools."""
-        return frozenset((each.family, each.range) for each in self.addresses)
+        return frozenset((address.family, address.range) for address in self.addresses)
 
     def as_idle(self) -> AllocationRecord:
         """Returns the record that the sticky name would have after the key is released."""
@@ -88,7 +88,7 @@ class AllocationRecord:
         fields = {
             "key": self.key,
             "network": self.network,
-            "addresses": [{"range": str(each), "pool": each.pool} for each in self.addresses],
+            "addresses": [{"range": str(address), "pool": address.pool} for address in self.addresses],
             "name": self.name,
             "cluster_key": self.cluster_key,
             "durable": self.durable,

@@ -62,8 +62,8 @@ def read_bucket(content: bytes, name: bytes) -> dict[bytes, bytes]:
     if value is None or len(value) < _BUCKET.size:
         raise FormatError(f"there is no bucket {name.decode(errors='backslashreplace')!r} in the file")
     root, _ = _BUCKET.unpack_from(value)
-    found = pages.items(root) if root else _leaf_items(value[_BUCKET.size :], "the bucket's own page")
-    return {item.key: item.value for item in found if not item.kind & _HOLDS_BUCKET}
+    items = pages.items(root) if root else _leaf_items(value[_BUCKET.size :], "the bucket's own page")
+    return {item.key: item.value for item in items if not item.kind & _HOLDS_BUCKET}
 
 
 class _Pages:
@@ -129,10 +129,10 @@ def _find_meta(content: bytes) -> _Meta:
     The first meta page may be damaged, so the second one is looked for at every possible page size.
     """
     offsets = (0, *PAGE_SIZES)
-    found = [meta for meta in (_meta_at(content, offset) for offset in offsets) if meta is not None]
-    if not found:
+    candidates = [meta for meta in (_meta_at(content, offset) for offset in offsets) if meta is not None]
+    if not candidates:
         raise FormatError("not a BoltDB file, or its first two pages are damaged")
-    return max(found)
+    return max(candidates)
 
 
 def _meta_at(content: bytes, offset: int) -> _Meta | None:

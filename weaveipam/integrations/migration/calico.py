@@ -26,12 +26,12 @@ from weaveipam.integrations.migration.cluster import (
     SourceCluster,
     SourcePool,
     SpecKeys,
+    format_ranges,
     group_by_kind,
-    items,
+    list_field,
+    mapping_field,
     name_of,
-    subnet,
-    table,
-    texts,
+    parse_subnet,
 )
 from weaveipam.integrations.migration.entries import (
     Address,
@@ -39,7 +39,7 @@ from weaveipam.integrations.migration.entries import (
     Fault,
     FormatError,
     SourceEntry,
-    short,
+    quote_short,
 )
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.range_index import Ranges
@@ -108,46 +108,48 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
     Raises:
         FormatError: there is neither a pool nor a block, or a kind, API version or key is misspelt.
     """
-    found, facts = group_by_kind(objects, API_VERSIONS, KINDS)
-    if not found["IPPool"] and not found["IPAMBlock"]:
+    by_kind, facts = group_by_kind(objects, API_VERSIONS, KINDS)
+    if not by_kind["IPPool"] and not by_kind["IPAMBlock"]:
         raise FormatError("there is no IPPool and no IPAMBlock of Calico")
     faults: list[Fault] = []
-    uses = [use for block in found["IPAMBlock"] for use in _used_addresses(block, faults)]
+    uses = [use for block in by_kind["IPAMBlock"] for use in _used_addresses(block, faults)]
     # An address without a node belongs to no pod, but for example to a Service. No node imports it, so it is
     # reserved in its pool instead.
     nodeless = [(use.address[0], Range(use.address[1], use.address[1] + 1)) for use in uses if not use.node]
-    reserved = [*_reservations(found["IPReservation"], faults), *nodeless]
+    reserved = [*_reservations(by_kind["IPReservation"], faults), *nodeless]
     used = Ranges((family, Range(start, start + 1)) for family, start in (use.address for use in uses))
-    addresses = _Addresses(Ranges(reserved), Ranges(_blocks(found["IPAMBlock"])), used)
-    pools = [pool for item in found["IPPool"] for pool in _pools(item, addresses, faults)]
+    addresses = _Addresses(Ranges(reserved), Ranges(_blocks(by_kind["IPAMBlock"])), used)
+    pools = [pool for item in by_kind["IPPool"] for pool in _pools(item, addresses, faults)]
     pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
     if nodeless:
         facts["of no node"] = f"{len(nodeless)}, such as those of Services; reserved in their pools"
     return SourceCluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
 
 
-def _reservations(found: Iterable[Object], faults: list[Fault]) -> Iterator[tuple[Family, Range]]:
-    for item in found:
+def _reservations(reservations: Iterable[Object], faults: list[Fault]) -> Iterator[tuple[Family, Range]]:
+    for item in reservations:
         try:
-            yield from [subnet(text) for text in items(table(item, "spec"), "reservedCIDRs")]
+            yield from [
+                parse_subnet(text) for text in list_field(mapping_field(item, "spec"), "reservedCIDRs")
+            ]
         except FormatError as error:
             faults.append(Fault(name_of(item), str(error)))
 
 
-def _blocks(found: Iterable[Object]) -> Iterator[tuple[Family, Range]]:
-    for block in found:
+def _blocks(blocks: Iterable[Object]) -> Iterator[tuple[Family, Range]]:
+    for block in blocks:
         with suppress(FormatError):  # `_used_addresses` reports it
-            yield subnet(table(block, "spec").get("cidr"))
+            yield parse_subnet(mapping_field(block, "spec").get("cidr"))
 
 
 def _used_addresses(block: Object, faults: list[Fault]) -> Iterator[_UsedAddress]:
     """Yields the allocated addresses of an `IPAMBlock`, and appends its invalid entries to `faults`."""
     where = name_of(block)
     try:
-        spec = table(block, "spec")
-        family, addresses = subnet(spec.get("cidr"))
-        attributes = items(spec, "attributes")
-        numbered = list(enumerate(items(spec, "allocations")[: addresses.size]))
+        spec = mapping_field(block, "spec")
+        family, addresses = parse_subnet(spec.get("cidr"))
+        attributes = list_field(spec, "attributes")
+        numbered = list(enumerate(list_field(spec, "allocations")[: addresses.size]))
     except FormatError as error:
         faults.append(Fault(where, str(error)))
         return
@@ -168,14 +170,14 @@ def _used_addresses(block: Object, faults: list[Fault]) -> Iterator[_UsedAddress
 def _attribute(attributes: list[Any], index: object) -> Object:
     if type(index) is not int or not 0 <= index < len(attributes):
         raise FormatError(f"its owner has number {index!r}, and there are {len(attributes)}")
-    attribute = table({"attributes": attributes[index]}, "attributes")
+    attribute = mapping_field({"attributes": attributes[index]}, "attributes")
     unknown_keys(attribute, ("handle_id", "secondary"))
     return attribute
 
 
 def _node(attribute: Object, host: str) -> str:
     """Returns the name of the node that uses an address, or "" if there is none."""
-    owner = table(attribute, "secondary")
+    owner = mapping_field(attribute, "secondary")
     # Old Calico releases did not record the node. In that case, the pod is on the block's node.
     return "" if owner.get("service") else str(owner.get("node") or host)
 
@@ -183,20 +185,23 @@ def _node(attribute: Object, host: str) -> str:
 def _entry(use: _UsedAddress) -> SourceEntry:
     # Calico's own migration from host-local leaves carriage returns in handles.
     handle = str(use.attribute.get("handle_id") or "").split("\r")[0]
-    owner = table(use.attribute, "secondary")
+    owner = mapping_field(use.attribute, "secondary")
     sandbox = _POD_HANDLE.fullmatch(handle)
     holder = Attachment(sandbox[1]) if sandbox else PREFIX + (handle or format_address(*use.address))
     labels = tuple((key, str(owner[key])) for key in ("namespace", "pod") if owner.get(key))
     return SourceEntry(use.where, use.address, holder, labels, use.node)
 
 
-def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[SourcePool]:
+def _pools(ip_pool: Object, source_ranges: _Addresses, faults: list[Fault]) -> Iterator[SourcePool]:
     """Yields the pool for an `IPPool`, or appends to `faults` if the resource is invalid."""
     try:
-        spec = table(found, "spec")
-        family, cidr = subnet(spec.get("cidr"))
-        reserved, busy = union(known.reserved.inside(family, cidr)), known.blocks.inside(family, cidr)
-        used = union(known.used.inside(family, cidr))
+        spec = mapping_field(ip_pool, "spec")
+        family, cidr = parse_subnet(spec.get("cidr"))
+        reserved, busy = (
+            union(source_ranges.reserved.inside(family, cidr)),
+            source_ranges.blocks.inside(family, cidr),
+        )
+        used = union(source_ranges.used.inside(family, cidr))
         settings, notes = _settings(spec, in_use=bool(used))
         length = spec.get("blockSize") or BLOCK_LENGTHS[family]
         if type(length) is int and 0 <= family.bits - length < cidr.size.bit_length():
@@ -208,13 +213,13 @@ def _pools(found: Object, known: _Addresses, faults: list[Fault]) -> Iterator[So
             # have them. So they are only reserved, which lets those pods keep them and withholds them from
             # new pods.
             "set_aside": False,
-            "reserve": texts(family, (Range(start, start + 1) for start in edges)),
+            "reserve": format_ranges(family, (Range(start, start + 1) for start in edges)),
             "gateway": "none" if gateway is None else format_address(family, gateway),
         }
-        name = str(table(found, "metadata").get("name"))
+        name = str(mapping_field(ip_pool, "metadata").get("name"))
         yield SourcePool(name, family, cidr, {**defaults, **settings}, reserved, busy, tuple(notes))
     except FormatError as error:
-        faults.append(Fault(name_of(found), str(error)))
+        faults.append(Fault(name_of(ip_pool), str(error)))
 
 
 def _free_gateway(cidr: Range, taken: Sequence[Range], busy: Sequence[Range]) -> int | None:
@@ -233,11 +238,11 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
     """Translates an `IPPool` spec to pool settings, plus notes about settings that have no equivalent."""
     settings: dict[str, Any] = {}
     notes: list[str] = []
-    uses = items(spec, "allowedUses")
+    uses = list_field(spec, "allowedUses")
     _check_choice("assignmentMode", spec.get("assignmentMode") or None, ("Automatic", "Manual"))
     _check_choice("disabled", spec.get("disabled"), (True, False))
     if misspelt := [use for use in uses if use != "Workload" and nearest(str(use), ["Workload"])]:
-        raise FormatError(f"allowedUses has {short(misspelt[0])}. Did you mean Workload?")
+        raise FormatError(f"allowedUses has {quote_short(misspelt[0])}. Did you mean Workload?")
     if spec.get("assignmentMode") == "Manual" or (uses and "Workload" not in uses):
         settings["manual"] = True
     for key, setting in (("nodeSelector", "node_selector"), ("namespaceSelector", "namespace_selector")):
@@ -268,4 +273,4 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
 def _check_choice(key: str, value: object, choices: Sequence[object]) -> None:
     if value is not None and value not in choices:
         written = " or ".join(json.dumps(choice) for choice in choices)
-        raise FormatError(f"{key} is {short(str(value))}, and must be {written}")
+        raise FormatError(f"{key} is {quote_short(str(value))}, and must be {written}")

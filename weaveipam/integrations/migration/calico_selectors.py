@@ -38,12 +38,12 @@ _OPPOSITE = {
 @dataclass(frozen=True, slots=True)
 class _Group:
     """
-    A conjunction of expressions if `every` is true, and otherwise a disjunction.
+    A conjunction of expressions if `is_conjunction` is true, and otherwise a disjunction.
 
     An empty conjunction is always true, and an empty disjunction is always false.
     """
 
-    every: bool
+    is_conjunction: bool
     parts: tuple[_Expression, ...] = ()
 
 
@@ -64,14 +64,14 @@ def translate(text: str) -> str | None:
         ValueError: the selector is invalid, or has no Kubernetes equivalent. The message gives the reason.
     """
     parser = _Parser(text)
-    found = _to_requirements(parser.parse())
-    if found is None:
+    requirements = _to_requirements(parser.parse())
+    if requirements is None:
         return None
-    for condition in found:
+    for condition in requirements:
         problems = [key_problem(condition.key), *map(value_problem, condition.values)]
         if problem := next(filter(None, problems), None):  # Calico allows arbitrary strings
             raise ValueError(problem)
-    return str(Selector(tuple(sorted(set(found)))))
+    return str(Selector(tuple(sorted(set(requirements)))))
 
 
 def _to_requirements(expression: _Expression) -> tuple[Requirement, ...] | None:
@@ -81,8 +81,8 @@ def _to_requirements(expression: _Expression) -> tuple[Requirement, ...] | None:
             return None if expression.operator is Operator.IN else ()
         return (expression,)
     parts = [_to_requirements(part) for part in expression.parts]
-    if expression.every:
-        return None if None in parts else tuple(found for part in parts for found in part or ())
+    if expression.is_conjunction:
+        return None if None in parts else tuple(requirement for part in parts for requirement in part or ())
     possible = [part for part in parts if part is not None]
     if not possible or () in possible:
         return () if possible else None
@@ -92,16 +92,16 @@ def _to_requirements(expression: _Expression) -> tuple[Requirement, ...] | None:
 def _merge_alternatives(parts: Sequence[tuple[Requirement, ...]]) -> Requirement:
     """Merges alternatives into one requirement, which is possible only for values of the same label."""
     single = [part[0] for part in parts if len(part) == 1 and part[0].operator is Operator.IN]
-    if len(single) < len(parts) or len({found.key for found in single}) > 1:
+    if len(single) < len(parts) or len({requirement.key for requirement in single}) > 1:
         raise ValueError(f"{_UNSUPPORTED} || between different conditions")
-    values = {value for found in single for value in found.values}
+    values = {value for requirement in single for value in requirement.values}
     return Requirement(single[0].key, Operator.IN, tuple(sorted(values)))
 
 
 def _negate(expression: _Expression) -> _Expression:
     if isinstance(expression, Requirement):
         return expression._replace(operator=_OPPOSITE[expression.operator])
-    return _Group(not expression.every, tuple(map(_negate, expression.parts)))
+    return _Group(not expression.is_conjunction, tuple(map(_negate, expression.parts)))
 
 
 class _Parser:
@@ -109,60 +109,60 @@ class _Parser:
 
     def __init__(self, text: str) -> None:
         self.text = text
-        self.at = 0
+        self.position = 0
 
     def parse(self) -> _Expression:
         """Parses the entire selector. An empty selector matches everything."""
         if self.take("end") is not None:
             return _ALWAYS
-        found = self.group("||")
+        expression = self.parse_group("||")
         if self.take("end") is None:
             raise self.unexpected()
-        return found
+        return expression
 
-    def group(self, sign: str) -> _Expression:
+    def parse_group(self, sign: str) -> _Expression:
         """Parses operands that are joined by `||`, or by `&&`, which binds more tightly."""
-        parts = [self.part(sign)]
-        while self.sign(sign):
-            parts.append(self.part(sign))
+        parts = [self.parse_operand(sign)]
+        while self.accept(sign):
+            parts.append(self.parse_operand(sign))
         return parts[0] if len(parts) == 1 else _Group(sign == "&&", tuple(parts))
 
-    def part(self, sign: str) -> _Expression:
+    def parse_operand(self, sign: str) -> _Expression:
         """Parses one operand of the operator `sign`."""
-        return self.group("&&") if sign == "||" else self.single()
+        return self.parse_group("&&") if sign == "||" else self.parse_term()
 
-    def single(self) -> _Expression:
+    def parse_term(self) -> _Expression:
         """Parses a negation, a parenthesized expression, a function call or a comparison."""
-        if self.sign("!"):
-            return _negate(self.single())
-        if self.sign("("):
-            found = self.group("||")
+        if self.accept("!"):
+            return _negate(self.parse_term())
+        if self.accept("("):
+            expression = self.parse_group("||")
             self.expect(")")
-            return found
+            return expression
         word = self.take("word")
         if word is None:
             raise self.unexpected()
-        if word in {"all", "has", "global"} and self.sign("("):
-            return self.function(word)
-        return self.comparison(word)
+        if word in {"all", "has", "global"} and self.accept("("):
+            return self.parse_function(word)
+        return self.parse_comparison(word)
 
-    def function(self, name: str) -> _Expression:
+    def parse_function(self, name: str) -> _Expression:
         if name == "global":
             raise ValueError(f"{_UNSUPPORTED} global()")
-        found: _Expression = _ALWAYS
+        expression: _Expression = _ALWAYS
         if name == "has":
             label = self.take("word")
             if label is None:
                 raise self.unexpected()
-            found = Requirement(label, Operator.EXISTS)
+            expression = Requirement(label, Operator.EXISTS)
         self.expect(")")
-        return found
+        return expression
 
-    def comparison(self, label: str) -> _Expression:
+    def parse_comparison(self, label: str) -> _Expression:
         """Parses the operator and the values that follow the label in a comparison."""
         for sign, operator in (("==", Operator.IN), ("!=", Operator.NOT_IN)):
-            if self.sign(sign):
-                return Requirement(label, operator, (self.string(),))
+            if self.accept(sign):
+                return Requirement(label, operator, (self.parse_string(),))
         word = self.take("word")
         if word in _SUBSTRING_OPERATORS:
             raise ValueError(f"{_UNSUPPORTED} {_SUBSTRING_OPERATORS[word]!r}")
@@ -172,38 +172,38 @@ class _Parser:
             raise self.unexpected()
         self.expect("{")
         values: set[str] = set()
-        while not self.sign("}"):
-            values.add(self.string())
-            if not self.sign(","):
+        while not self.accept("}"):
+            values.add(self.parse_string())
+            if not self.accept(","):
                 self.expect("}")
                 break
         return Requirement(label, Operator.IN if word == "in" else Operator.NOT_IN, tuple(sorted(values)))
 
-    def string(self) -> str:
+    def parse_string(self) -> str:
         for quotes in ("double", "single"):
-            if (found := self.take(quotes)) is not None:
-                return found
+            if (value := self.take(quotes)) is not None:
+                return value
         raise self.unexpected()
 
-    def sign(self, sign: str) -> bool:
+    def accept(self, sign: str) -> bool:
         """Consumes the next token if it is this operator or punctuation mark, and returns whether it was."""
-        found = _TOKEN.match(self.text, self.at)
-        if found is None or found["sign"] != sign:
+        token = _TOKEN.match(self.text, self.position)
+        if token is None or token["sign"] != sign:
             return False
-        self.at = found.end()
+        self.position = token.end()
         return True
 
     def expect(self, sign: str) -> None:
-        if not self.sign(sign):
+        if not self.accept(sign):
             raise self.unexpected()
 
     def take(self, kind: str) -> str | None:
         """Consumes and returns the next token if it is of this kind, and otherwise returns None."""
-        found = _TOKEN.match(self.text, self.at)
-        if found is None or found[kind] is None:
+        token = _TOKEN.match(self.text, self.position)
+        if token is None or token[kind] is None:
             return None
-        self.at = found.end()
-        return found[kind]
+        self.position = token.end()
+        return token[kind]
 
     def unexpected(self) -> ValueError:
-        return ValueError(f"character {self.at + 1} is not part of a Calico selector")
+        return ValueError(f"character {self.position + 1} is not part of a Calico selector")

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from ring.address import Family, Range, format_range
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.address_list import read_address
-from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, short
+from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, quote_short
 from weaveipam.integrations.migration.fields import unknown_keys
 
 Object = Mapping[str, Any]
@@ -79,13 +79,13 @@ class SourceCluster:
         return Counter(entry.node for entry in self.entries if entry.node != node)
 
 
-def name_of(found: Object) -> str:
+def name_of(item: Object) -> str:
     """Returns an object's kind and name, for messages."""
-    return f"{found.get('kind')} {table(found, 'metadata').get('name', 'without a name')}"
+    return f"{item.get('kind')} {mapping_field(item, 'metadata').get('name', 'without a name')}"
 
 
 @contextmanager
-def errors_of(item: Object) -> Iterator[None]:
+def prefix_errors(item: Object) -> Iterator[None]:
     """Prefixes the message of any `FormatError` in the `with` block with the object's kind and name."""
     try:
         yield
@@ -115,46 +115,46 @@ def group_by_kind(
         FormatError: a kind, API version or key is misspelt. Ignoring that object or key would make the import
             create wrong pools, or leave addresses free that are in use.
     """
-    found: dict[str, list[Object]] = {kind: [] for kind in kinds}
+    by_kind: dict[str, list[Object]] = {kind: [] for kind in kinds}
     unknown: set[str] = set()
     for item in objects:
-        with errors_of(item):
+        with prefix_errors(item):
             if _is_wanted(item, versions, kinds):
                 kind, spec = item["kind"], item.get("spec")
                 keys = unknown_keys(item, ("spec", "metadata"), ("apiVersion", "kind", "status"))
                 inner = unknown_keys(spec, *kinds[kind]) if isinstance(spec, Mapping) else ()
-                unknown.update(f"{short(key)} in {kind}" for key in (*keys, *inner))
-                found[kind].append(item)
-    return found, {"ignored_keys": ", ".join(sorted(unknown))} if unknown else {}
+                unknown.update(f"{quote_short(key)} in {kind}" for key in (*keys, *inner))
+                by_kind[kind].append(item)
+    return by_kind, {"ignored_keys": ", ".join(sorted(unknown))} if unknown else {}
 
 
 def _is_wanted(item: Object, versions: Sequence[str], kinds: Collection[str]) -> bool:
     kind, version = str(item.get("kind")), str(item.get("apiVersion") or "")
     if version in versions:
         if kind not in kinds and (suggestion := nearest(kind, kinds)):
-            raise FormatError(f"there is no kind {short(kind)}. Did you mean {suggestion}?")
+            raise FormatError(f"there is no kind {quote_short(kind)}. Did you mean {suggestion}?")
     elif kind in kinds and (not version or nearest(version, versions)):
-        raise FormatError(f"apiVersion is {short(version)}, and must be {' or '.join(versions)}")
+        raise FormatError(f"apiVersion is {quote_short(version)}, and must be {' or '.join(versions)}")
     return version in versions and kind in kinds
 
 
-def table(found: Object, key: str) -> Object:
+def mapping_field(parent: Object, key: str) -> Object:
     """Returns the mapping under a key, or {} if it is missing. Raises FormatError for other types."""
-    value = found.get(key)
+    value = parent.get(key)
     if value is not None and not isinstance(value, Mapping):
-        raise FormatError(f"{key} is {short(str(value))}, and must be an object")
+        raise FormatError(f"{key} is {quote_short(str(value))}, and must be an object")
     return value or {}
 
 
-def items(found: Object, key: str) -> list[Any]:
+def list_field(parent: Object, key: str) -> list[Any]:
     """Returns the list under a key, or [] if it is missing. Raises FormatError for other types."""
-    value = found.get(key)
+    value = parent.get(key)
     if value is not None and not isinstance(value, list):
-        raise FormatError(f"{key} is {short(str(value))}, and must be a list")
+        raise FormatError(f"{key} is {quote_short(str(value))}, and must be a list")
     return value or []
 
 
-def subnet(text: object) -> tuple[Family, Range]:
+def parse_subnet(text: object) -> tuple[Family, Range]:
     """Parses a CIDR, whose host bits may be set, or a single address. Raises FormatError."""
     try:
         family, address = read_address(str(text))
@@ -164,6 +164,6 @@ def subnet(text: object) -> tuple[Family, Range]:
     return family, Range(address - address % size, address - address % size + size)
 
 
-def texts(family: Family, ranges: Iterable[Range]) -> list[str]:
+def format_ranges(family: Family, ranges: Iterable[Range]) -> list[str]:
     """Formats ranges in the syntax of the configuration file."""
-    return [format_range(family, found) for found in ranges]
+    return [format_range(family, addresses) for addresses in ranges]

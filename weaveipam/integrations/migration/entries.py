@@ -113,7 +113,7 @@ def claims_of(
             faults.append(Fault(entry.where, str(error), entry.address))
             continue
         if holders.setdefault(entry.address, key) != key:
-            both = f"for {short(holders[entry.address])} and for {short(key)}"
+            both = f"for {quote_short(holders[entry.address])} and for {quote_short(key)}"
             detail = f"{format_address(*entry.address)} appears twice, {both}"
             faults.append(Fault(entry.where, detail, entry.address))
             continue
@@ -124,11 +124,11 @@ def claims_of(
         if len(places) <= ADDRESSES_MAX:
             claims.append(ImportClaim(key, tuple(sorted(places.items())), labels[key]))
             continue
-        detail = f"{short(key)} has {len(places)} addresses; a key can have {ADDRESSES_MAX}"
+        detail = f"{quote_short(key)} has {len(places)} addresses; a key can have {ADDRESSES_MAX}"
         faults += [Fault(where, detail, address) for address, where in places.items()]
     return tuple(sorted(claims, key=lambda claim: claim.places)), tuple(faults)
 
 
-def short(text: str) -> str:
+def quote_short(text: str) -> str:
     """Quotes and truncates a string from the source, for use in a message."""
     return ascii(text if len(text) <= TEXT_CHARACTERS_MAX else text[:TEXT_CHARACTERS_MAX] + "...")

@@ -73,26 +73,26 @@ def decode(content: bytes) -> Value:
 @dataclass(slots=True)
 class _Stream:
     content: bytes
-    at: int = 0
+    position: int = 0
     """The offset of the next byte to read."""
     types: dict[int, _Type] = field(default_factory=lambda: dict(_PREDEFINED_TYPES))
 
     def value(self) -> Value:
         """Reads the type definitions at the start of the stream, and returns the value that follows them."""
         while True:
-            size_bytes = self.unsigned()
-            end = self.at + size_bytes
+            size_bytes = self.read_unsigned()
+            end = self.position + size_bytes
             if end > len(self.content):
                 raise self.format_error("a message is longer than the data")
-            kind = self.signed()
+            kind = self.read_signed()
             if kind >= 0:
-                if not isinstance(self.types.get(kind), _Struct) and self.unsigned() != 0:
+                if not isinstance(self.types.get(kind), _Struct) and self.read_unsigned() != 0:
                     raise self.format_error("expected a zero before a value that is not a structure")
                 return self._read_value(kind)
             if -kind < _FIRST_DEFINED:
                 raise self.format_error(f"type {-kind} cannot be defined in a stream")
             self.types[-kind] = _parse_type(self._read_value(_WIRE_TYPE), self)
-            if self.at != end:
+            if self.position != end:
                 raise self.format_error("a type's definition and its message differ in length")
 
     def _read_value(self, kind: int, depth: int = 0) -> Value:
@@ -113,56 +113,56 @@ class _Stream:
 
     def _read_fields(self, fields: tuple[tuple[str, int], ...], depth: int) -> dict[str, Value]:
         """Reads a struct. Each field starts with the increase in its field number, and 0 ends it."""
-        found: dict[str, Value] = {}
+        values: dict[str, Value] = {}
         number = -1
-        while step := self.unsigned():
+        while step := self.read_unsigned():
             number += step
             if number >= len(fields):
                 raise self.format_error(f"a structure of {len(fields)} fields has no field {number}")
             name, kind = fields[number]
-            found[name] = self._read_value(kind, depth + 1)
-        return found
+            values[name] = self._read_value(kind, depth + 1)
+        return values
 
     def _read_count(self) -> int:
         """Reads an element count, and checks that the remaining data has at least one byte per element."""
-        count = self.unsigned()
-        if count > len(self.content) - self.at:
+        count = self.read_unsigned()
+        if count > len(self.content) - self.position:
             raise self.format_error(f"{count} elements do not fit into the data")
         return count
 
-    def take(self, size_bytes: int) -> bytes:
-        taken = self.content[self.at : self.at + size_bytes]
-        if len(taken) < size_bytes:
+    def read_bytes(self, size_bytes: int) -> bytes:
+        data = self.content[self.position : self.position + size_bytes]
+        if len(data) < size_bytes:
             raise self.format_error("the data ends too early")
-        self.at += size_bytes
-        return taken
+        self.position += size_bytes
+        return data
 
-    def unsigned(self) -> int:
-        first = self.take(1)[0]
+    def read_unsigned(self) -> int:
+        first = self.read_bytes(1)[0]
         if first < _ONE_BYTE_STOP:
             return first
         count = 256 - first
         if count > _COUNT_BYTES_MAX:
             raise self.format_error(f"an integer of {count} bytes")
-        return int.from_bytes(self.take(count), "big")
+        return int.from_bytes(self.read_bytes(count), "big")
 
-    def signed(self) -> int:
+    def read_signed(self) -> int:
         # The lowest bit indicates that the remaining bits are complemented.
-        folded = self.unsigned()
+        folded = self.read_unsigned()
         return ~(folded >> 1) if folded & 1 else folded >> 1
 
-    def text(self) -> str:
-        return self.take(self.unsigned()).decode(errors="backslashreplace")
+    def read_text(self) -> str:
+        return self.read_bytes(self.read_unsigned()).decode(errors="backslashreplace")
 
     def format_error(self, problem: str) -> FormatError:
-        return FormatError(f"byte {self.at} of the value: {problem}")
+        return FormatError(f"byte {self.position} of the value: {problem}")
 
 
 _BASIC_READERS: Mapping[int, Callable[[_Stream], Value]] = {
-    _BOOL: lambda stream: bool(stream.unsigned()),
-    _INT: _Stream.signed,
-    _UINT: _Stream.unsigned,
-    _STRING: _Stream.text,
+    _BOOL: lambda stream: bool(stream.read_unsigned()),
+    _INT: _Stream.read_signed,
+    _UINT: _Stream.read_unsigned,
+    _STRING: _Stream.read_text,
 }
 
 

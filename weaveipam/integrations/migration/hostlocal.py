@@ -18,7 +18,7 @@ from collections.abc import Iterable
 
 from ring.address import format_address, parse_address
 from weaveipam.integrations.migration.address_list import PREFIX
-from weaveipam.integrations.migration.entries import Attachment, Fault, Findings, SourceEntry, short
+from weaveipam.integrations.migration.entries import Attachment, Fault, Findings, SourceEntry, quote_short
 
 FILE_BYTES_MAX = 4096
 """An upper bound for the size of a file with a container ID and an interface name."""
@@ -47,7 +47,7 @@ def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
         try:
             address = parse_address(name.replace("_", ":"))
         except ValueError:
-            faults.append(Fault(where, f"the file name {short(name)} is not an address"))
+            faults.append(Fault(where, f"the file name {quote_short(name)} is not an address"))
             continue
         entries.append(
             SourceEntry(where, address, _parse_attachment(content) or PREFIX + format_address(*address))

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from weaveipam.core.protocol.selectors import Operator, Requirement, Selector, key_problem, value_problem
-from weaveipam.integrations.migration.cluster import Object, items, table
-from weaveipam.integrations.migration.entries import FormatError, short
+from weaveipam.integrations.migration.cluster import Object, list_field, mapping_field
+from weaveipam.integrations.migration.entries import FormatError, quote_short
 
 _OPERATORS = {
     "In": Operator.IN,
@@ -51,7 +51,7 @@ class LabelIndex:
 def read_selectors(spec: Object, key: str) -> list[Selector]:
     """Parses the list of label selectors under a key. Raises FormatError."""
     try:
-        return [_parse_selector(entry) for entry in items(spec, key)]
+        return [_parse_selector(entry) for entry in list_field(spec, key)]
     except FormatError as error:
         raise FormatError(f"{key}: {error}") from None
 
@@ -103,14 +103,20 @@ def _merge_pair(first: Selector, second: Selector) -> Selector | None:
 
 def _parse_selector(entry: object) -> Selector:
     if not isinstance(entry, Mapping) or entry.keys() - {"matchLabels", "matchExpressions"}:
-        raise FormatError(f"expected matchLabels or matchExpressions, not {short(str(entry))}")
-    found = {_requirement(key, Operator.IN, [value]) for key, value in table(entry, "matchLabels").items()}
-    for expression in items(entry, "matchExpressions"):
+        raise FormatError(f"expected matchLabels or matchExpressions, not {quote_short(str(entry))}")
+    requirements = {
+        _requirement(key, Operator.IN, [value]) for key, value in mapping_field(entry, "matchLabels").items()
+    }
+    for expression in list_field(entry, "matchExpressions"):
         if not isinstance(expression, Mapping) or str(expression.get("operator")) not in _OPERATORS:
-            raise FormatError(f"expected an operator of {', '.join(_OPERATORS)} in {short(str(expression))}")
+            raise FormatError(
+                f"expected an operator of {', '.join(_OPERATORS)} in {quote_short(str(expression))}"
+            )
         operator = _OPERATORS[expression["operator"]]
-        found.add(_requirement(str(expression.get("key", "")), operator, items(expression, "values")))
-    return Selector(tuple(sorted(found)))
+        requirements.add(
+            _requirement(str(expression.get("key", "")), operator, list_field(expression, "values"))
+        )
+    return Selector(tuple(sorted(requirements)))
 
 
 def _requirement(key: str, operator: Operator, values: Sequence[object]) -> Requirement:

@@ -19,15 +19,15 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.cluster import (
     Object,
     SpecKeys,
-    errors_of,
+    format_ranges,
     group_by_kind,
-    items,
+    list_field,
+    mapping_field,
     name_of,
-    subnet,
-    table,
-    texts,
+    parse_subnet,
+    prefix_errors,
 )
-from weaveipam.integrations.migration.entries import FormatError, short
+from weaveipam.integrations.migration.entries import FormatError, quote_short
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.label_selectors import (
     LabelIndex,
@@ -104,8 +104,8 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
         FormatError: there is no pool, or an object is invalid. MetalLB also rejects its entire configuration
             if one object is invalid.
     """
-    found, facts = group_by_kind(objects, VERSIONS, _KINDS)
-    pools = _by_name(found[POOL])
+    by_kind, facts = group_by_kind(objects, VERSIONS, _KINDS)
+    pools = _by_name(by_kind[POOL])
     if not pools:
         raise FormatError(f"there is no {POOL}. MetalLB has this kind since version 0.13")
     services = [item for item in objects if (item.get("apiVersion"), item.get("kind")) == ("v1", "Service")]
@@ -113,13 +113,13 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
         facts["classes"] = "not checked. Import the output of `kubectl get services -A -o yaml` too"
     gaps = [*_unsupported_objects(objects), *_unserved_classes(services)]
     advertisements = []
-    for item in (*_by_name(found[LAYER_2]).values(), *_by_name(found[BGP]).values()):
-        with errors_of(item):
+    for item in (*_by_name(by_kind[LAYER_2]).values(), *_by_name(by_kind[BGP]).values()):
+        with prefix_errors(item):
             advertisements.append(_advertisement(item))
             gaps += _advertisement_gaps(item, pools)
     tables, by_pool = [], _by_pool(advertisements, pools)
     for name, item in pools.items():
-        with errors_of(item):
+        with prefix_errors(item):
             settings = {
                 **_address_settings(item),
                 **_allocation_settings(item, gaps),
@@ -138,33 +138,36 @@ def _by_pool(
     An advertisement that has neither pool names nor pool selectors applies to all pools.
     """
     index = LabelIndex({name: _labels(item) for name, item in pools.items()})
-    found: dict[str, list[_Advertisement]] = {name: [] for name in pools}
-    for each in advertisements:
-        names = set(each.pools).union(*map(index.matching, each.pool_selectors))
-        for name in names if each.pools or each.pool_selectors else pools:
-            if name in found:
-                found[name].append(each)
-    return found
+    result: dict[str, list[_Advertisement]] = {name: [] for name in pools}
+    for advertisement in advertisements:
+        names = set(advertisement.pools).union(*map(index.matching, advertisement.pool_selectors))
+        for name in names if advertisement.pools or advertisement.pool_selectors else pools:
+            if name in result:
+                result[name].append(advertisement)
+    return result
 
 
 def _labels(item: Object) -> dict[str, str]:
-    with errors_of(item):
-        return {key: label_text(value) for key, value in table(table(item, "metadata"), "labels").items()}
+    with prefix_errors(item):
+        return {
+            key: label_text(value)
+            for key, value in mapping_field(mapping_field(item, "metadata"), "labels").items()
+        }
 
 
 def _by_name(objects: Iterable[Object]) -> dict[str, Object]:
     """Indexes objects of one kind by name, in sorted order. Several files may contain the same object."""
-    found: dict[str, Object] = {}
+    result: dict[str, Object] = {}
     for item in objects:
-        with errors_of(item):
-            name = label_text(table(item, "metadata").get("name"))
+        with prefix_errors(item):
+            name = label_text(mapping_field(item, "metadata").get("name"))
             if not name:
                 raise FormatError("metadata.name is missing")
-            if table(found.setdefault(name, item), "spec") != table(item, "spec"):
+            if mapping_field(result.setdefault(name, item), "spec") != mapping_field(item, "spec"):
                 raise FormatError(
                     "two different objects have this name. Leave out the one that is not in use"
                 )
-    return dict(sorted(found.items()))
+    return dict(sorted(result.items()))
 
 
 def _unsupported_objects(objects: Iterable[Object]) -> Iterator[Gap]:
@@ -180,8 +183,11 @@ def _unserved_classes(services: Iterable[Object]) -> Iterator[Gap]:
     """Yields a gap for each `loadBalancerClass` that weaveipam does not serve by default."""
     users: dict[str, set[str]] = {}
     for item in services:
-        with errors_of(item):
-            metadata, name = table(item, "metadata"), table(item, "spec").get("loadBalancerClass")
+        with prefix_errors(item):
+            metadata, name = (
+                mapping_field(item, "metadata"),
+                mapping_field(item, "spec").get("loadBalancerClass"),
+            )
         if name and name not in CLASSES:
             users.setdefault(str(name), set()).add(
                 f"{metadata.get('namespace', 'default')}/{metadata.get('name')}"
@@ -192,20 +198,20 @@ def _unserved_classes(services: Iterable[Object]) -> Iterator[Gap]:
 
 
 def _advertisement(item: Object) -> _Advertisement:
-    spec, is_layer_2 = table(item, "spec"), item["kind"] == LAYER_2
+    spec, is_layer_2 = mapping_field(item, "spec"), item["kind"] == LAYER_2
     return _Advertisement(
         name_of(item),
         is_layer_2,
-        [label_text(name) for name in items(spec, "ipAddressPools")],
+        [label_text(name) for name in list_field(spec, "ipAddressPools")],
         read_selectors(spec, "ipAddressPoolSelectors"),
         read_selectors(spec, "nodeSelectors") or [Selector()],
-        frozenset(map(label_text, items(spec, "interfaces") if is_layer_2 else ())),
+        frozenset(map(label_text, list_field(spec, "interfaces") if is_layer_2 else ())),
     )
 
 
 def _advertisement_gaps(item: Object, pools: Mapping[str, Object]) -> Iterator[Gap]:
-    spec, name = table(item, "spec"), name_of(item)
-    if missing := [pool for pool in map(label_text, items(spec, "ipAddressPools")) if pool not in pools]:
+    spec, name = mapping_field(item, "spec"), name_of(item)
+    if missing := [pool for pool in map(label_text, list_field(spec, "ipAddressPools")) if pool not in pools]:
         yield Gap(name, "ipAddressPools", f"there is no {POOL} {', '.join(missing)}")
     if spec.get("serviceSelectors"):
         yield Gap(name, "serviceSelectors", "nodes announce all Services of its pools. Use separate pools")
@@ -219,30 +225,30 @@ def _advertisement_gaps(item: Object, pools: Mapping[str, Object]) -> Iterator[G
 def _read_bool(spec: Object, key: str, *, default: bool) -> bool:
     value = spec.get(key)
     if value is not None and not isinstance(value, bool):
-        raise FormatError(f"{key} is {short(str(value))}, and must be true or false, without quotes")
+        raise FormatError(f"{key} is {quote_short(str(value))}, and must be true or false, without quotes")
     return default if value is None else value
 
 
 def _address_settings(item: Object) -> dict[str, Any]:
     """Returns a pool's `ranges` and `exclude` settings. Only `avoidBuggyIPs` excludes addresses."""
-    spec = table(item, "spec")
-    ranges = [_parse_range(str(text)) for text in items(spec, "addresses")]
+    spec = mapping_field(item, "spec")
+    ranges = [_parse_range(str(text)) for text in list_field(spec, "addresses")]
     if not ranges:
         raise FormatError("spec.addresses is empty")
     avoids = _read_bool(spec, "avoidBuggyIPs", default=False)
     buggy = [
-        found
+        excluded
         for family, addresses in ranges
         if avoids and family is Family.V4
-        for found in _buggy_addresses(addresses)
+        for excluded in _buggy_addresses(addresses)
     ]
-    return {"ranges": [format_range(*each) for each in ranges], "exclude": texts(Family.V4, buggy)}
+    return {"ranges": [format_range(*entry) for entry in ranges], "exclude": format_ranges(Family.V4, buggy)}
 
 
 def _parse_range(text: str) -> tuple[Family, Range]:
     """Parses a range or a CIDR. A CIDR with host bits stands for its whole subnet."""
     try:
-        return parse_range(text) if "-" in text else subnet(text.strip())
+        return parse_range(text) if "-" in text else parse_subnet(text.strip())
     except ValueError as error:
         raise FormatError(f"addresses: {error}") from None
 
@@ -254,16 +260,16 @@ def _buggy_addresses(addresses: Range) -> list[Range]:
         raise FormatError(f"{text} is too large for avoidBuggyIPs. Make it a /12 or smaller")
     # Each address that ends in .0 forms one range with the .255 just before it.
     zeros = range(addresses.start - addresses.start % _BLOCK, addresses.stop + 1, _BLOCK)
-    return [found for zero in zeros if (found := addresses.meet(Range(max(zero - 1, 0), zero + 1)))]
+    return [overlap for zero in zeros if (overlap := addresses.meet(Range(max(zero - 1, 0), zero + 1)))]
 
 
 def _allocation_settings(item: Object, gaps: list[Gap]) -> dict[str, Any]:
     """Returns the pool settings that determine which Services the pool serves."""
-    spec, name = table(item, "spec"), name_of(item)
-    allocation = table(spec, "serviceAllocation")
+    spec, name = mapping_field(item, "spec"), name_of(item)
+    allocation = mapping_field(spec, "serviceAllocation")
     unknown = unknown_keys(allocation, _ALLOCATION_KEYS)
     gaps += [Gap(name, f"serviceAllocation.{key}", "this key is not known") for key in unknown]
-    names = items(allocation, "namespaces")
+    names = list_field(allocation, "namespaces")
     namespaces = [one_of(_NAMESPACE_LABEL, names)] if names else []
     namespaces += read_selectors(allocation, "namespaceSelectors")
     services = read_selectors(allocation, "serviceSelectors")
@@ -288,13 +294,15 @@ def _announcement_settings(
     if not advertisements:
         return {"services": "none"}
     name = name_of(item)
-    layer_2 = [each for each in advertisements if each.is_layer_2]
+    layer_2 = [advertisement for advertisement in advertisements if advertisement.is_layer_2]
     gaps += [
         Gap(
-            each.name, "", "nodes have its addresses on kube-lb0. Export them with a BGP daemon, such as BIRD"
+            advertisement.name,
+            "",
+            "nodes have its addresses on kube-lb0. Export them with a BGP daemon, such as BIRD",
         )
-        for each in advertisements
-        if not each.is_layer_2
+        for advertisement in advertisements
+        if not advertisement.is_layer_2
     ]
     if len(layer_2) == len(advertisements):
         mode = "local"
@@ -304,12 +312,12 @@ def _announcement_settings(
         mode = "auto"
         detail = "it has both kinds of advertisement. Addresses in the nodes' networks get ARP, others BGP"
         gaps.append(Gap(name, "", detail))
-    interfaces = {each.interfaces for each in layer_2}
-    if len(interfaces) > 1 and len({tuple(each.nodes) for each in layer_2}) > 1:
+    interfaces = {advertisement.interfaces for advertisement in layer_2}
+    if len(interfaces) > 1 and len({tuple(advertisement.nodes) for advertisement in layer_2}) > 1:
         detail = "its advertisements differ. Each of their nodes may now use the interfaces of all of them"
         gaps.append(Gap(name, "interfaces", detail))
     names = sorted(frozenset().union(*interfaces)) if all(interfaces) else []
-    nodes = [selector for each in advertisements for selector in each.nodes]
+    nodes = [selector for advertisement in advertisements for selector in advertisement.nodes]
     return {
         "services": mode,
         "announcer_selector": _merge_selectors(nodes, name, "nodeSelectors", gaps),
@@ -319,11 +327,11 @@ def _announcement_settings(
 
 def _merge_selectors(selectors: Sequence[Selector], name: str, setting: str, gaps: list[Gap]) -> str:
     """Merges alternative selectors into one string, and adds a gap for any that cannot be merged."""
-    found, left_out = merge_alternatives(selectors)
+    merged, left_out = merge_alternatives(selectors)
     if left_out:
         others = " or ".join(f"'{selector}'" for selector in left_out)
         detail = (
-            f"a pool has one selector: '{found}'. Left out: {others}. Select a label that all of them have"
+            f"a pool has one selector: '{merged}'. Left out: {others}. Select a label that all of them have"
         )
         gaps.append(Gap(name, setting, detail))
-    return str(found)
+    return str(merged)

@@ -29,7 +29,7 @@ from weaveipam.integrations.migration.entries import (
     Findings,
     FormatError,
     SourceEntry,
-    short,
+    quote_short,
 )
 
 T = TypeVar("T")
@@ -72,7 +72,7 @@ def _read_store(content: bytes, name: str) -> Findings:
         raise FormatError(f"its version is {version.hex() or 'missing'}, and only {STORE_VERSION} is known")
     values = {key: gob.decode(stored[key]) for key in (_OWNED, _RING, _PEER) if key in stored}
     entries = tuple(
-        SourceEntry(f"{name}: {short(str(ident))}", (Family.V4, _address(cidr)), _holder(str(ident)))
+        SourceEntry(f"{name}: {quote_short(str(ident))}", (Family.V4, _address(cidr)), _holder(str(ident)))
         for ident, container in _as_dict(values.get(_OWNED)).items()
         for cidr in _as_list(_as_dict(container).get("Cidrs"))
     )
@@ -105,14 +105,14 @@ def _read_json(text: str, name: str) -> Findings:
         return Findings((), (), _report_facts(document["IPAM"]))
     if "owned" not in document:
         raise FormatError("expected the response to GET /ip or `weave report`, with a field owned or IPAM")
-    found: list[tuple[str, Attachment | str, str]] = []
+    rows: list[tuple[str, Attachment | str, str]] = []
     for entry in map(_as_dict, _as_list(document["owned"])):
         ident = _as_str(entry.get("containerid"))
         if "addrs" not in entry:
-            raise FormatError(f"an entry of owned has no field addrs, only {short(', '.join(entry))}")
-        where, holder = f"{name}: {short(ident)}", _holder(ident)
-        found += [(where, holder, _as_str(text)) for text in _as_list(entry.get("addrs"))]
-    return _parse_entries(found)
+            raise FormatError(f"an entry of owned has no field addrs, only {quote_short(', '.join(entry))}")
+        where, holder = f"{name}: {quote_short(ident)}", _holder(ident)
+        rows += [(where, holder, _as_str(text)) for text in _as_list(entry.get("addrs"))]
+    return _parse_entries(rows)
 
 
 def _report_facts(ipam: Mapping[Any, Any]) -> dict[str, str]:
@@ -135,7 +135,7 @@ def _read_lines(text: str, name: str) -> Findings:
             "`weave status ipam` only counts addresses. Use weave-netdata.db, or the output of curl "
             "http://127.0.0.1:6784/ip"
         )
-    found: list[tuple[str, Attachment | str, str]] = []
+    rows: list[tuple[str, Attachment | str, str]] = []
     for number, line in enumerate(text.split("\n"), 1):
         fields = line.split()
         if fields and not (fields[1:] and _MAC.fullmatch(fields[1])):
@@ -143,14 +143,14 @@ def _read_lines(text: str, name: str) -> Findings:
                 f"line {number}: expected a line of `weave ps`: an id, a hardware address, and addresses; "
                 "or use weave-netdata.db, or the response to GET /ip"
             )
-        found += [(f"{name}:{number}", PREFIX + fields[0], text) for text in fields[2:]]
-    return _parse_entries(found)
+        rows += [(f"{name}:{number}", PREFIX + fields[0], text) for text in fields[2:]]
+    return _parse_entries(rows)
 
 
-def _parse_entries(found: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
+def _parse_entries(rows: Iterable[tuple[str, Attachment | str, str]]) -> Findings:
     entries: list[SourceEntry] = []
     faults: list[Fault] = []
-    for where, holder, text in found:
+    for where, holder, text in rows:
         try:
             entries.append(SourceEntry(where, read_address(text), holder))
         except ValueError as error:
@@ -188,12 +188,12 @@ def _as_str(value: object) -> str:
 def _check_type(value: object, kind: type[T]) -> T:
     """Returns the value after checking its type. None becomes the type's empty value."""
     if value is not None and not isinstance(value, kind):
-        raise FormatError(f"found {short(repr(value))} where {_TYPE_NAMES[kind]} was expected")
+        raise FormatError(f"found {quote_short(repr(value))} where {_TYPE_NAMES[kind]} was expected")
     return kind() if value is None else value
 
 
 def _as_int(value: object, stop: int) -> int:
     """Returns the value after checking that it is an integer in `range(stop)`."""
     if type(value) is not int or not 0 <= value < stop:
-        raise FormatError(f"{short(str(value))} where a number below {stop} was expected")
+        raise FormatError(f"{quote_short(str(value))} where a number below {stop} was expected")
     return value

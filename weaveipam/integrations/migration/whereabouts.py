@@ -26,10 +26,10 @@ from weaveipam.integrations.migration.cluster import (
     SourcePool,
     SpecKeys,
     group_by_kind,
-    items,
+    list_field,
+    mapping_field,
     name_of,
-    subnet,
-    table,
+    parse_subnet,
 )
 from weaveipam.integrations.migration.entries import (
     Address,
@@ -37,7 +37,7 @@ from weaveipam.integrations.migration.entries import (
     Fault,
     FormatError,
     SourceEntry,
-    short,
+    quote_short,
 )
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.range_index import RangeIndex, Ranges, as_range
@@ -116,7 +116,7 @@ class _Pod(NamedTuple):
             return False
         if not self.interfaces:
             return self.phase != "Pending"
-        return any(address in each.addresses or not each.addresses for each in self.interfaces)
+        return any(address in interface.addresses or not interface.addresses for interface in self.interfaces)
 
 
 @dataclass(slots=True)
@@ -143,16 +143,16 @@ def read_whereabouts(objects: Sequence[Object], read_nad: NadReader) -> SourceCl
         FormatError: there is no range or no pod, or a kind, API version or key is misspelt.
     """
     faults: list[Fault] = []
-    found, facts = group_by_kind(objects, (_VERSION,), KINDS)
+    by_kind, facts = group_by_kind(objects, (_VERSION,), KINDS)
     index = _build_index(objects, read_nad, faults)
-    if not (found["IPPool"] or index.subnets or faults):
+    if not (by_kind["IPPool"] or index.subnets or faults):
         raise FormatError("there is no IPPool of whereabouts, and no NetworkAttachmentDefinition of its type")
     if not index.pods:
         raise FormatError("there is no Pod. whereabouts does not record nodes, so add the pods of this node")
-    slices = list(_read_slices(found["NodeSlicePool"], index))
+    slices = list(_read_slices(by_kind["NodeSlicePool"], index))
     pools = list(slices)
     entries: list[SourceEntry] = []
-    for item in found["IPPool"]:
+    for item in by_kind["IPPool"]:
         try:
             pool = _read_pool(item)
             pools.append(replace(pool, network=_find_network(pool, index, slices)))
@@ -162,12 +162,12 @@ def read_whereabouts(objects: Sequence[Object], read_nad: NadReader) -> SourceCl
     pools += map(_pool_for_subnet, index.subnets)
     used = {(entry.network, entry.address) for entry in entries}
     networks = sorted({pool.network for pool in pools if pool.network}, key=lambda name: (-len(name), name))
-    for item in found["OverlappingRangeIPReservation"]:
+    for item in by_kind["OverlappingRangeIPReservation"]:
         reserved = _reservation(item, networks, index, faults)
         entries += [entry for entry in reserved if (entry.network, entry.address) not in used]
     unrecorded = tuple(_compare_with_pods(entries, index, faults))
     selected = {
-        index.cni_networks[each.nad]: each.network_name for each in index.subnets if each.network_name
+        index.cni_networks[subnet.nad]: subnet.network_name for subnet in index.subnets if subnet.network_name
     }
     merged = tuple(_merge_pools(pools, entries, index))
     return SourceCluster(merged, tuple(entries), tuple(dict.fromkeys(faults)), facts, unrecorded, selected)
@@ -176,7 +176,7 @@ def read_whereabouts(objects: Sequence[Object], read_nad: NadReader) -> SourceCl
 def _build_index(objects: Iterable[Object], read_nad: NadReader, faults: list[Fault]) -> _Index:
     index = _Index()
     for item in objects:
-        kind, metadata = item.get("kind"), table(item, "metadata")
+        kind, metadata = item.get("kind"), mapping_field(item, "metadata")
         name = f"{metadata.get('namespace')}/{metadata.get('name')}"
         try:
             if kind == "Pod":
@@ -188,32 +188,37 @@ def _build_index(objects: Iterable[Object], read_nad: NadReader, faults: list[Fa
     return index
 
 
-def strip_pod(found: dict[str, Any]) -> dict[str, Any]:
+def strip_pod(item: dict[str, Any]) -> dict[str, Any]:
     """
     Strips a pod down to the fields that the importer needs, because a full pod takes many kilobytes.
 
     Other objects are returned unchanged.
     """
-    spec, metadata = found.get("spec") or {}, found.get("metadata") or {}
+    spec, metadata = item.get("spec") or {}, item.get("metadata") or {}
     if "containers" not in spec:
-        return found
+        return item
     annotations = {STATUS: (metadata.get("annotations") or {}).get(STATUS)}
     metadata = {
         "namespace": metadata.get("namespace"),
         "name": metadata.get("name"),
         "annotations": annotations,
     }
-    status = {"phase": (found.get("status") or {}).get("phase")}
+    status = {"phase": (item.get("status") or {}).get("phase")}
     return {"metadata": metadata, "spec": {"nodeName": spec.get("nodeName")}, "status": status}
 
 
-def _index_pod(name: str, found: Object, index: _Index) -> None:
-    pod = _Pod(str(table(found, "spec").get("nodeName") or ""), str(table(found, "status").get("phase")))
+def _index_pod(name: str, item: Object, index: _Index) -> None:
+    pod = _Pod(
+        str(mapping_field(item, "spec").get("nodeName") or ""),
+        str(mapping_field(item, "status").get("phase")),
+    )
     index.pods[name] = pod  # keep the node even if the annotation turns out to be malformed
     interfaces = []
-    for status in _decode_json(table(table(found, "metadata"), "annotations").get(STATUS), list):
+    for status in _decode_json(
+        mapping_field(mapping_field(item, "metadata"), "annotations").get(STATUS), list
+    ):
         if isinstance(status, dict):
-            parsed = [subnet(str(text).partition("/")[0]) for text in items(status, "ips")]
+            parsed = [parse_subnet(str(text).partition("/")[0]) for text in list_field(status, "ips")]
             addresses = tuple((family, single.start) for family, single in parsed)
             interfaces.append(
                 _Interface(str(status.get("name")), str(status.get("interface") or ""), addresses)
@@ -221,9 +226,9 @@ def _index_pod(name: str, found: Object, index: _Index) -> None:
     index.pods[name] = pod._replace(interfaces=tuple(interfaces))
 
 
-def _index_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], index: _Index) -> None:
+def _index_nad(name: str, item: Object, parsed: Iterable[_ParsedIpam], index: _Index) -> None:
     """Indexes a NAD's ranges, and then raises FormatError if weaveipam's CNI plugin could not serve it."""
-    config = _decode_json(table(found, "spec").get("config"), dict)
+    config = _decode_json(mapping_field(item, "spec").get("config"), dict)
     if not config:
         return  # the CNI configuration is in a file on each node
     index.cni_networks[name] = str(config.get("name") or name.partition("/")[2])  # as Multus does
@@ -232,9 +237,9 @@ def _index_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], index: _
     for ipam in _ipam_blocks(config):
         network_name, is_sliced = str(ipam.get("network_name") or ""), bool(ipam.get("node_slice_size"))
         for family, cidr in _cidrs(ipam):
-            each = _Subnet(name, family, cidr, network_name, is_sliced, usable.inside(family, cidr))
-            index.subnets.append(each)
-            index.by_range.add(family, cidr, each)
+            subnet = _Subnet(name, family, cidr, network_name, is_sliced, usable.inside(family, cidr))
+            index.subnets.append(subnet)
+            index.by_range.add(family, cidr, subnet)
     for block in blocks:
         if block.error:
             raise FormatError(f"weaveipam would reject its pods: {block.error}")
@@ -250,16 +255,16 @@ def _index_nad(name: str, found: Object, parsed: Iterable[_ParsedIpam], index: _
 
 def _ipam_blocks(config: Object) -> list[Object]:
     """Returns the `ipam` blocks of type whereabouts in a CNI configuration, with lower-case keys."""
-    plugins = [config, *items(_fold_case(config), "plugins")]
+    plugins = [config, *list_field(_fold_case(config), "plugins")]
     blocks = [_fold_case(_fold_case(plugin).get("ipam")) for plugin in plugins]
     return [block for block in blocks if block.get("type") == _TYPE]
 
 
 def _cidrs(ipam: Object) -> list[tuple[Family, Range]]:
     """Returns the subnets of the ranges and static addresses in an `ipam` block."""
-    parts = map(_fold_case, (ipam, *items(ipam, "ipranges"), *items(ipam, "addresses")))
+    parts = map(_fold_case, (ipam, *list_field(ipam, "ipranges"), *list_field(ipam, "addresses")))
     texts = [part.get("range") or part.get("address") for part in parts]
-    return [subnet(str(text).rpartition("-")[2]) for text in texts if text]
+    return [parse_subnet(str(text).rpartition("-")[2]) for text in texts if text]
 
 
 def _fold_case(value: object) -> Object:
@@ -276,24 +281,24 @@ def _decode_json(text: object, kind: type[Any]) -> Any:
     return value if isinstance(value, kind) else kind()
 
 
-def _read_pool(found: Object) -> SourcePool:
-    family, addresses = subnet(table(found, "spec").get("range"))
-    return SourcePool(str(table(found, "metadata").get("name")), family, addresses, {})
+def _read_pool(item: Object) -> SourcePool:
+    family, addresses = parse_subnet(mapping_field(item, "spec").get("range"))
+    return SourcePool(str(mapping_field(item, "metadata").get("name")), family, addresses, {})
 
 
-def _read_slices(found: Iterable[Object], index: _Index) -> Iterator[SourcePool]:
+def _read_slices(slice_pools: Iterable[Object], index: _Index) -> Iterator[SourcePool]:
     """Yields a pool for each NodeSlicePool. Its name is the `network_name`, or else the CNI network's."""
-    networks = {each.network_name for each in index.subnets}
-    for item in found:
+    networks = {subnet.network_name for subnet in index.subnets}
+    for item in slice_pools:
         with suppress(FormatError):  # the IPPools of its slices still list the addresses
             pool = _read_pool(item)
             yield replace(pool, network=pool.name if pool.name in networks else "")
 
 
-def _pool_for_subnet(found: _Subnet) -> SourcePool:
+def _pool_for_subnet(subnet: _Subnet) -> SourcePool:
     """Returns the pool that whereabouts would create for the first pod in a NAD's subnet."""
-    name = f"{found.network_name}-{_name_of_range(found.family, found.range)}".lstrip("-")
-    return SourcePool(name, found.family, found.range, {}, network=found.network_name)
+    name = f"{subnet.network_name}-{_name_of_range(subnet.family, subnet.range)}".lstrip("-")
+    return SourcePool(name, subnet.family, subnet.range, {}, network=subnet.network_name)
 
 
 def _name_of_range(family: Family, cidr: Range) -> str:
@@ -311,28 +316,34 @@ def _find_network(pool: SourcePool, index: _Index, slices: Iterable[SourcePool])
         return ""
     prefix = pool.name.removesuffix(suffix)
     subnets = index.by_range.overlapping(pool.family, pool.range)
-    if any(each.network_name == prefix for each in subnets):
+    if any(candidate.network_name == prefix for candidate in subnets):
         return prefix
     # An IPPool for one node's slice of a CIDR has the node's name in its prefix too. `node_slice_size` can be
     # set in whereabouts' defaults file, which is not available here, so assume that any larger CIDR may be
     # sliced.
-    sliced = [each.network_name for each in subnets if each.is_sliced or each.range.size > pool.range.size]
+    sliced = [
+        candidate.network_name
+        for candidate in subnets
+        if candidate.is_sliced or candidate.range.size > pool.range.size
+    ]
     sliced += [
-        each.network for each in slices if each.family is pool.family and each.range.covers(pool.range)
+        candidate.network
+        for candidate in slices
+        if candidate.family is pool.family and candidate.range.covers(pool.range)
     ]
     matching = [name for name in sliced if not name or prefix.startswith(f"{name}-")]
     return max(matching, key=len, default=prefix)
 
 
 def _allocations(
-    found: Object, pool: SourcePool, index: _Index, faults: list[Fault]
+    ip_pool: Object, pool: SourcePool, index: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
     """Yields the allocated addresses of an IPPool, and appends its invalid entries to `faults`."""
-    where = name_of(found)
-    for offset, allocation in table(table(found, "spec"), "allocations").items():
+    where = name_of(ip_pool)
+    for offset, allocation in mapping_field(mapping_field(ip_pool, "spec"), "allocations").items():
         try:
             address = (pool.family, _address_at(offset, pool.range))
-            holder = table({"": allocation}, "")
+            holder = mapping_field({"": allocation}, "")
             unknown_keys(holder, ("id", "podref", "ifname"))
             yield _entry(f"{where}, address {offset}", pool.network, address, holder, index)
         except FormatError as error:
@@ -341,35 +352,39 @@ def _allocations(
 
 def _address_at(offset: str, addresses: Range) -> int:
     if not offset.isdecimal() or int(offset) >= addresses.size:
-        raise FormatError(f"{short(offset)} is not a position among its {addresses.size} addresses")
+        raise FormatError(f"{quote_short(offset)} is not a position among its {addresses.size} addresses")
     return addresses.start + int(offset)
 
 
 def _reservation(
-    found: Object, networks: Iterable[str], index: _Index, faults: list[Fault]
+    item: Object, networks: Iterable[str], index: _Index, faults: list[Fault]
 ) -> Iterator[SourceEntry]:
     """Yields the entry for an OverlappingRangeIPReservation, whose name is `[NETWORK-]ADDRESS`."""
-    name = str(table(found, "metadata").get("name"))
-    candidates = [(each, name.removeprefix(f"{each}-")) for each in networks if name.startswith(f"{each}-")]
+    name = str(mapping_field(item, "metadata").get("name"))
+    candidates = [
+        (network_name, name.removeprefix(f"{network_name}-"))
+        for network_name in networks
+        if name.startswith(f"{network_name}-")
+    ]
     for network, text in (*candidates, ("", name), ("", name.rpartition("-")[2])):
         try:
             address = parse_address(text.replace("-", ":"))
         except ValueError:
             continue
-        spec = table(found, "spec")
-        yield _entry(name_of(found), network, address, {**spec, "id": spec.get("containerid")}, index)
+        spec = mapping_field(item, "spec")
+        yield _entry(name_of(item), network, address, {**spec, "id": spec.get("containerid")}, index)
         return
-    faults.append(Fault(name_of(found), "its name does not end with an address"))
+    faults.append(Fault(name_of(item), "its name does not end with an address"))
 
 
 def _entry(where: str, network: str, address: Address, allocation: Object, index: _Index) -> SourceEntry:
     """Builds the entry for one allocation, taking its node and CNI network from the pod and the NADs."""
     podref, ifname = str(allocation.get("podref") or ""), str(allocation.get("ifname") or "")
     pod = index.pods.get(podref, _Pod())
-    nads = {each.nad for each in index.by_range.at(address) if each.network_name == network}
-    if attached := [each for each in pod.interfaces if address in each.addresses]:
+    nads = {candidate.nad for candidate in index.by_range.at(address) if candidate.network_name == network}
+    if attached := [candidate for candidate in pod.interfaces if address in candidate.addresses]:
         # A pod can have the same address on two VLANs.
-        interface = max(attached, key=lambda each: (each.name == ifname, each.nad in nads))
+        interface = max(attached, key=lambda candidate: (candidate.name == ifname, candidate.nad in nads))
         ifname = ifname or interface.name
         if interface.nad in index.cni_networks:
             nads = {interface.nad}
@@ -412,7 +427,7 @@ def _addresses_of_pods(index: _Index) -> Iterator[tuple[str, Address, _Subnet]]:
     for podref, pod in index.pods.items():
         for interface in pod.interfaces:
             for address in filter(pod.may_use, interface.addresses):
-                sources = [each for each in index.by_range.at(address) if each.nad == interface.nad]
+                sources = [subnet for subnet in index.by_range.at(address) if subnet.nad == interface.nad]
                 if sources:
                     yield podref, address, sources[0]
 
@@ -433,14 +448,14 @@ def _merge_pools(
         inside = used.overlapping(pool.family, pool.range)
         busy = sorted({as_range(entry.address)[1] for entry in inside if entry.network == pool.network})
         subnets = index.by_range.overlapping(pool.family, pool.range)
-        subnets = [each for each in subnets if each.network_name == pool.network]
-        assignable = union(part for each in subnets for part in each.usable)
+        subnets = [subnet for subnet in subnets if subnet.network_name == pool.network]
+        assignable = union(part for subnet in subnets for part in subnet.usable)
         if subnets and not assignable and not busy:
             continue  # all NADs for this range are invalid, and have been reported as faults
         # A manual pool serves only requests that specify it, so the pods' primary interfaces never get its
         # addresses.
         settings: dict[str, Any] = {"gateway": "none", "manual": True}
         if subnets:
-            namespace = min(each.nad.partition("/")[0] for each in subnets)
+            namespace = min(subnet.nad.partition("/")[0] for subnet in subnets)
             settings["labels"] = {NAD_NAMESPACE_LABEL: namespace}
         yield replace(pool, settings=settings, busy=tuple(busy), assignable=assignable)

@@ -7,7 +7,7 @@ matches no prefix but does match such an address, the claim gets a *reference*: 
 address, whose label records the selected address. A static address cannot be released while references to it
 exist.
 
-In all functions, `plan` is a snapshot of the network instance's prefixes, and `held` is the address or
+In all functions, `plan` is a snapshot of the network instance's prefixes, and `current` is the address or
 reference that the claim has now.
 """
 
@@ -26,27 +26,29 @@ from weaveipam.integrations.nephio.store import PlanStore
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Claim
 
 
-async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, held: Address) -> bool:
+async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, current: Address) -> bool:
     """Returns whether a claim's current address still satisfies the claim, so that it can be kept."""
-    if claim.is_prefix or held.labels.get(names.KIND) != claim.kind:
+    if claim.is_prefix or current.labels.get(names.KIND) != claim.kind:
         return False
-    if not held.is_reference:
-        return placement.satisfies(plan, claim, held.block)
-    if claim.static is not None or not plan.around(held.ip):
+    if not current.is_reference:
+        return placement.satisfies(plan, claim, current.block)
+    if claim.static is not None or not plan.enclosing(current.ip):
         return False
-    target = await store.user(plan.instance, held.ip)
-    return held.ip in placement.selected_addresses(plan, claim, [target] if target else [])
+    target = await store.allocation_at(plan.instance, current.ip)
+    return current.ip in placement.selected_addresses(plan, claim, [target] if target else [])
 
 
-async def is_dangling(store: PlanStore, plan: InstancePlan, held: Address) -> bool:
+async def is_dangling(store: PlanStore, plan: InstancePlan, current: Address) -> bool:
     """
-    Returns whether `held` is a reference whose target is no longer a static address or a gateway.
+    Returns whether `current` is a reference whose target is no longer a static address or a gateway.
 
     Such a reference is unsafe, because its target could be allocated to any other claim.
     """
-    if not held.is_reference or any(held.ip == prefix.own_gateway for prefix in plan.around(held.ip)):
+    if not current.is_reference or any(
+        current.ip == prefix.own_gateway for prefix in plan.enclosing(current.ip)
+    ):
         return False
-    target = await store.user(plan.instance, held.ip)
+    target = await store.allocation_at(plan.instance, current.ip)
     return target is None or names.STATIC not in target.labels
 
 
@@ -61,18 +63,18 @@ def _allocation_labels(
 
 
 async def update(
-    store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: Address
+    store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], current: Address
 ) -> Address:
     """Changes an address's labels by releasing and reallocating it, because labels are immutable."""
-    stored = _allocation_labels(claim, labels, held.ip if held.is_reference else None)
-    if stored == held.labels:
-        return held
+    stored = _allocation_labels(claim, labels, current.ip if current.is_reference else None)
+    if stored == current.labels:
+        return current
     if names.STATIC not in stored:
-        await _check_unreferenced(store, plan, held)
-    await store.release(plan.instance, [held])
-    if held.is_reference:
-        return await store.allocate(plan.instance, held.key, stored, ())
-    return await _allocate_at(store, plan, claim, stored, held.ip, list(PrefixKind))
+        await _check_unreferenced(store, plan, current)
+    await store.release(plan.instance, [current])
+    if current.is_reference:
+        return await store.allocate(plan.instance, current.key, stored, ())
+    return await _allocate_at(store, plan, claim, stored, current.ip, list(PrefixKind))
 
 
 async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
@@ -114,7 +116,7 @@ async def _check_reachable(store: PlanStore, plan: InstancePlan, sources: Sequen
     """Raises PlanError if an unreachable daemon may own free addresses in any of the prefixes."""
     for source in sources:
         # Only the list of unreachable members matters here. The label filter keeps the response small.
-        (await store.addresses(plan.instance, source.block, label=f"{names.STATIC}=true")).complete()
+        (await store.addresses(plan.instance, source.block, label=f"{names.STATIC}=true")).require_complete()
 
 
 async def _allocate_at(
@@ -132,10 +134,10 @@ async def _allocate_at(
     except DaemonError as error:
         if error.reason not in {Refusal.IN_USE, Refusal.NOT_OWNER, Refusal.EXHAUSTED}:
             raise
-        user = await store.user(plan.instance, address)
-        if user is None or user.owner == claim.owner:
+        occupant = await store.allocation_at(plan.instance, address)
+        if occupant is None or occupant.owner == claim.owner:
             raise
-        detail = f"The {user} is in use. Choose another address, or delete that claim."
+        detail = f"The {occupant} is in use. Choose another address, or delete that claim."
         raise PlanError(Reason.TAKEN, detail) from None
 
 
@@ -144,9 +146,9 @@ async def _create_reference(
 ) -> Address:
     """Creates a reference to the static address that a claim selects. Used if no prefix matches."""
     statics = await store.claims(plan.instance, label=f"{names.STATIC}=true")
-    selected = placement.selected_addresses(plan, claim, statics.found)
+    selected = placement.selected_addresses(plan, claim, statics.allocations)
     if not selected or (claim.hint is not None and claim.hint.ip not in selected):
-        statics.complete()  # raises if an unreachable daemon may have the right address
+        statics.require_complete()  # raises if an unreachable daemon may have the right address
     if not selected:
         raise placement.no_source_error(plan, claim)
     address = claim.hint.ip if claim.hint is not None and claim.hint.ip in selected else selected[0]
@@ -156,7 +158,7 @@ async def _create_reference(
 
 
 async def record_gateway(
-    store: PlanStore, plan: InstancePlan, held: Address, *, is_releasing: bool = False
+    store: PlanStore, plan: InstancePlan, current: Address, *, is_releasing: bool = False
 ) -> None:
     """
     Records in a network prefix's labels whether an address is the network's gateway.
@@ -164,46 +166,48 @@ async def record_gateway(
     This saves other claims from searching for the gateway. Set `is_releasing` if the address is about to be
     released.
     """
-    around = plan.around(held.ip)
-    if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
+    enclosing = plan.enclosing(current.ip)
+    if current.is_reference or not enclosing or enclosing[0].kind is not PrefixKind.NETWORK:
         return
     # The label stores the gateway as an offset from the start of the prefix.
-    host, recorded = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
-    is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not is_releasing
+    host, recorded = str(int(current.ip) - int(enclosing[0].block[0])), enclosing[0].labels.get(names.GATEWAY)
+    is_gateway = current.labels.get(GATEWAY_LABEL) == "true" and not is_releasing
     # There are two cases in which the label changes: this address is a gateway and none is recorded yet, or
     # this address is recorded but is no longer a gateway.
     if recorded == (None if is_gateway else host):
-        await store.label(around[0], names.GATEWAY, host if is_gateway else None)
+        await store.label(enclosing[0], names.GATEWAY, host if is_gateway else None)
 
 
-async def delete(store: PlanStore, plan: InstancePlan, held: Address) -> None:
+async def delete(store: PlanStore, plan: InstancePlan, current: Address) -> None:
     """Releases an address. Raises PlanError if other claims refer to it."""
-    await _check_unreferenced(store, plan, held)
-    await record_gateway(store, plan, held, is_releasing=True)
-    await store.release(plan.instance, [held])
+    await _check_unreferenced(store, plan, current)
+    await record_gateway(store, plan, current, is_releasing=True)
+    await store.release(plan.instance, [current])
 
 
-async def restore(store: PlanStore, plan: InstancePlan, held: Address) -> None:
+async def restore(store: PlanStore, plan: InstancePlan, current: Address) -> None:
     """
     Undoes `delete` by allocating the same address again.
 
     The address is normally still free, because a released address is not reused during its cooldown unless
     its prefix is full.
     """
-    if held.is_reference:
-        await store.allocate(plan.instance, held.key, held.labels, ())
+    if current.is_reference:
+        await store.allocate(plan.instance, current.key, current.labels, ())
     else:
-        await store.allocate(plan.instance, held.key, held.labels, plan.around(held.ip)[:1], held.ip)
-        await record_gateway(store, await store.plan(plan.instance), held)
+        await store.allocate(
+            plan.instance, current.key, current.labels, plan.enclosing(current.ip)[:1], current.ip
+        )
+        await record_gateway(store, await store.plan(plan.instance), current)
 
 
-async def _check_unreferenced(store: PlanStore, plan: InstancePlan, held: Address) -> None:
-    if names.STATIC not in held.labels:
+async def _check_unreferenced(store: PlanStore, plan: InstancePlan, current: Address) -> None:
+    if names.STATIC not in current.labels:
         return
-    listed = await store.claims(plan.instance, label=f"{names.REFERS}={held.ip}")
-    if references := listed.found or listed.complete():
+    listing = await store.claims(plan.instance, label=f"{names.REFERS}={current.ip}")
+    if references := listing.allocations or listing.require_complete():
         more = f" and {len(references) - 1} more" if references[1:] else ""
         detail = (
-            f"The {held} stays, because it is selected by {references[0].owner}{more}. Delete these first."
+            f"The {current} stays, because it is selected by {references[0].owner}{more}. Delete these first."
         )
         raise PlanError(Reason.REFERRED, detail)

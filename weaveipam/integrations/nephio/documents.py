@@ -82,8 +82,8 @@ def read_instance(document: object) -> Instance:
     top = _read_top_level(document)
     name = InstanceName(*_read_name(top))
     aggregates: dict[Interface, Claim] = {}
-    for entry in top.part("spec").only("prefixes").parts("prefixes"):
-        prefix = entry.only("prefix", "labels").prefix("prefix")
+    for entry in top.mapping("spec").allow_only("prefixes").mappings("prefixes"):
+        prefix = entry.allow_only("prefix", "labels").prefix("prefix")
         if prefix is None:
             raise entry.field_error("prefix", "is missing. Write a prefix such as 10.0.0.0/8")
         if prefix in aggregates:
@@ -112,19 +112,21 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
         PlanError: a field that identifies the instance or the owner is missing or invalid.
     """
     top = DocumentFields(document)
-    spec = top.part("spec")
-    labels = (top.part("metadata").part("labels"), spec.part("labels"))
-    kind, *made_for = (labels[0].text(key) or labels[1].text(key) for key in OWNER_LABELS)
+    spec = top.mapping("spec")
+    labels = (top.mapping("metadata").mapping("labels"), spec.mapping("labels"))
+    kind, *on_behalf_of = (labels[0].text(key) or labels[1].text(key) for key in OWNER_LABELS)
     if top.get("kind") == PREFIX:
         kind = PREFIX
-    owner = Owner.of(kind, *_read_name(top), *made_for)
+    owner = Owner.of(kind, *_read_name(top), *on_behalf_of)
     is_retired = spec.get("networkInstance") is None and _group(top.values) in RETIRED_GROUPS
     field = "networkInstanceRef" if is_retired else "networkInstance"
     if isinstance(spec.get(field), str):
         namespace, name = "", spec.text(field)
     else:
-        namespace, name = (spec.part(field).only(*_REFERENCE).text(key) for key in ("namespace", "name"))
-    name = name or spec.part("selector").part("matchLabels").text(INSTANCE_LABEL)
+        namespace, name = (
+            spec.mapping(field).allow_only(*_REFERENCE).text(key) for key in ("namespace", "name")
+        )
+    name = name or spec.mapping("selector").mapping("matchLabels").text(INSTANCE_LABEL)
     if not name:
         raise spec.field_error("networkInstance.name", "is missing. Specify a NetworkInstance")
     return InstanceName(namespace or DEFAULT_NAMESPACE, name), owner
@@ -174,7 +176,7 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
 def is_query(document: object) -> bool:
     """Returns whether a document is an IPClaim that is annotated as a lookup. Raises PlanError."""
     top = DocumentFields(document)
-    return kind_of(document) == CLAIM and ACTION in top.part("metadata").part("annotations").values
+    return kind_of(document) == CLAIM and ACTION in top.mapping("metadata").mapping("annotations").values
 
 
 def read_query(document: object) -> Query:
@@ -192,13 +194,15 @@ def read_query(document: object) -> Query:
 
 
 def _read_top_level(document: object) -> DocumentFields:
-    top = DocumentFields(document).only("apiVersion", "kind", "metadata", "spec", "status")
-    top.part("metadata").only(*_METADATA)
+    top = DocumentFields(document).allow_only("apiVersion", "kind", "metadata", "spec", "status")
+    top.mapping("metadata").allow_only(*_METADATA)
     return top
 
 
 def _spec(top: DocumentFields) -> DocumentFields:
-    return top.part("spec").only(*_SPEC, *(_RETIRED_SPEC if _group(top.values) in RETIRED_GROUPS else ()))
+    return top.mapping("spec").allow_only(
+        *_SPEC, *(_RETIRED_SPEC if _group(top.values) in RETIRED_GROUPS else ())
+    )
 
 
 def _static_claim(claim: Claim, prefix: Interface, length: int | None) -> Claim:
@@ -260,7 +264,7 @@ def _dynamic_claim(claim: Claim, length: int | None) -> Claim:
 
 
 def _read_name(top: DocumentFields) -> tuple[str, str]:
-    metadata = top.part("metadata")
+    metadata = top.mapping("metadata")
     if not metadata.text("name"):
         raise metadata.field_error("name", "is missing. Give the document a name")
     return metadata.text("namespace") or DEFAULT_NAMESPACE, metadata.text("name")
@@ -272,9 +276,9 @@ def _group(document: Mapping[str, Any]) -> str:
 
 def _first_group_labels(top: DocumentFields) -> dict[str, str]:
     """Returns the labels of a document in `FIRST_GROUP`, which has them in several places."""
-    spec = top.part("spec")
+    spec = top.mapping("spec")
     network = {"nephio.org/network-name": spec.text("network")} if spec.text("network") else {}
-    return network | top.part("metadata").labels("labels") | spec.labels("labels")
+    return network | top.mapping("metadata").labels("labels") | spec.labels("labels")
 
 
 def _hint(top: DocumentFields) -> Interface | None:
@@ -288,8 +292,8 @@ def _hint(top: DocumentFields) -> Interface | None:
     if isinstance(raw_status, Mapping):
         for key in raw_status:  # other tools may add their own fields, so reject only likely typos
             if key not in _HINTS and did_you_mean(str(key), _HINTS):
-                DocumentFields({key: None}, "status").only(*_HINTS)
+                DocumentFields({key: None}, "status").allow_only(*_HINTS)
     with suppress(PlanError, ValueError):
-        status = top.part("status")
+        status = top.mapping("status")
         return ip_interface(status.text("prefix") or status.text("allocatedPrefix"))
     return None

@@ -72,7 +72,7 @@ class DocumentFields:
         """Returns the error for an invalid field. `problem` completes the sentence "The field PATH ..."."""
         return invalid(f"The field {self._path}{key} {problem}.")
 
-    def only(self, *known: str) -> DocumentFields:
+    def allow_only(self, *known: str) -> DocumentFields:
         """Raises PlanError if the mapping has a key that is not in `known`, and otherwise returns `self`."""
         for key in self.values:
             if key not in known:
@@ -85,11 +85,11 @@ class DocumentFields:
         """Returns a field's value without validating it."""
         return self.values.get(key)
 
-    def part(self, key: str) -> DocumentFields:
+    def mapping(self, key: str) -> DocumentFields:
         """Returns a field that contains a mapping."""
         return DocumentFields(self.get(key), self._path + key)
 
-    def parts(self, key: str) -> list[DocumentFields]:
+    def mappings(self, key: str) -> list[DocumentFields]:
         """Returns a field that contains a list of mappings."""
         return [
             DocumentFields(entry, f"{self._path}{key}[{index}]")
@@ -162,15 +162,15 @@ class DocumentFields:
 
     def selector(self, key: str) -> Selector:
         """Returns a field that contains a Kubernetes label selector."""
-        selector = self.part(key).only("matchLabels", "matchExpressions")
+        selector = self.mapping(key).allow_only("matchLabels", "matchExpressions")
         pairs = selector.pairs("matchLabels")
-        found = {Requirement(name, Operator.IN, (value,)) for name, value in pairs.items()}
-        found.update(entry.requirement() for entry in selector.parts("matchExpressions"))
-        return Selector(tuple(sorted(found)))
+        requirements = {Requirement(name, Operator.IN, (value,)) for name, value in pairs.items()}
+        requirements.update(entry.requirement() for entry in selector.mappings("matchExpressions"))
+        return Selector(tuple(sorted(requirements)))
 
     def requirement(self) -> Requirement:
         """Parses this mapping as an entry of `matchExpressions`."""
-        self.only("key", "operator", "values")
+        self.allow_only("key", "operator", "values")
         operator, values = _OPERATORS.get(self.text("operator")), self._list("values")
         if operator is None:
             raise self.field_error(
@@ -190,7 +190,7 @@ class DocumentFields:
 
         A value can be any printable string, because Nephio uses values such as `link prefix`.
         """
-        pairs = {name: value for name, value in self.part(key).values.items() if name not in dropped}
+        pairs = {name: value for name, value in self.mapping(key).values.items() if name not in dropped}
         checked = {
             name: "" if isinstance(value, str) and value.isprintable() else value
             for name, value in pairs.items()

@@ -105,7 +105,7 @@ def own_pools_of(instance: InstanceName) -> list[tuple[str, Block, Mapping[str, 
 def key_of(owner: Owner) -> str:
     """Returns the allocation key for an owner's address."""
     key = f"plan/{owner.kind}/{owner.namespace}/{owner.name}"
-    return key if _PLAIN_KEY.fullmatch(key) and not owner.made_for else f"{key[:300]}/{digest(owner)}"
+    return key if _PLAIN_KEY.fullmatch(key) and not owner.on_behalf_of else f"{key[:300]}/{digest(owner)}"
 
 
 def timer_key_of(owner: Owner) -> str:
@@ -143,11 +143,11 @@ def stored_labels(labels: Mapping[str, str]) -> dict[str, str]:
 
 def user_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Recovers a document's original labels from the stored labels."""
-    found = {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
+    result = {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
     if texts := _unpack(labels, _TEXTS):
         with suppress(ValueError, TypeError):  # the labels were edited manually
-            found.update(json.loads(texts))
-    return found
+            result.update(json.loads(texts))
+    return result
 
 
 def system_labels(instance: InstanceName, owner: Owner, kind: PrefixKind, subnet: Block) -> dict[str, str]:
@@ -156,7 +156,7 @@ def system_labels(instance: InstanceName, owner: Owner, kind: PrefixKind, subnet
 
     These labels are computed rather than stored, and only selectors see them.
     """
-    namespace, _, name = (owner.made_for or f"{owner.namespace}/{owner.name}").partition("/")
+    namespace, _, name = (owner.on_behalf_of or f"{owner.namespace}/{owner.name}").partition("/")
     is_ours = owner.kind in {CLAIM, PREFIX, INSTANCE}
     labels = {
         "gvk": f"{CLAIM}.{VERSION}.{GROUP}",

@@ -42,7 +42,7 @@ def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
             else ""
         )
         raise PlanError(Reason.TAKEN, f"{detail}{alternative}.")
-    if not claim.may_be_outermost or plan.around(block):
+    if not claim.may_be_outermost or plan.enclosing(block):
         _parent(plan, block, f"The {claim.kind} prefix {block}", PARENTS[claim.kind])
     if claim.kind is not PrefixKind.AGGREGATE and (inside := plan.inside(block)):
         raise _nesting_error(claim.kind, block, inside[0])
@@ -51,7 +51,7 @@ def check_prefix(plan: InstancePlan, claim: Claim, block: Block) -> None:
 def check_addresses_inside(new: PlanPrefix, addresses: Iterable[Address]) -> None:
     """Raises PlanError if a new prefix cannot become the parent of the existing addresses in its range."""
     for address in addresses:
-        is_host = address.labels.get(names.KIND) == new.kind == PrefixKind.NETWORK and not new.sets_aside(
+        is_host = address.labels.get(names.KIND) == new.kind == PrefixKind.NETWORK and not new.reserves(
             address.ip
         )
         if address.owner is None or not (is_host or new.kind is PrefixKind.AGGREGATE):
@@ -68,27 +68,27 @@ def parent_of_address(
     """
     what = f"The {kind} address {address}"
     parent = _parent(plan, ip_network(address), what, allowed or ADDRESS_PARENTS[kind])
-    if parent.sets_aside(address):
+    if parent.reserves(address):
         raise PlanError(Reason.TAKEN, f"{what} is reserved by the {parent}. Choose another address.")
     return parent
 
 
 def _parent(plan: InstancePlan, block: Block, what: str, allowed: Sequence[PrefixKind]) -> PlanPrefix:
     """Returns a block's direct parent. Raises PlanError if there is none, or its kind is not `allowed`."""
-    around, kinds = plan.around(block), " or ".join(allowed)
-    if not around:
+    enclosing, kinds = plan.enclosing(block), " or ".join(allowed)
+    if not enclosing:
         raise PlanError(
             Reason.NO_PARENT,
             f"{what} is in no prefix of the network instance {plan.instance}. "
             "An aggregate prefix is required: add one to spec.prefixes of the NetworkInstance.",
         )
-    if around[0].kind not in allowed:
+    if enclosing[0].kind not in allowed:
         raise PlanError(
             Reason.NESTING,
-            f"{what} must be directly in a prefix of kind {kinds}, but it is in the {around[0]}. "
+            f"{what} must be directly in a prefix of kind {kinds}, but it is in the {enclosing[0]}. "
             "Choose other addresses or another kind, or create such a prefix first.",
         )
-    return around[0]
+    return enclosing[0]
 
 
 def _nesting_error(kind: PrefixKind, block: Block, child: PlanPrefix | Address) -> PlanError:
@@ -106,7 +106,7 @@ def sources(plan: InstancePlan, claim: Claim) -> list[PlanPrefix]:
     Only the matching prefixes of the most preferred kind and IP version are returned. So if a network is
     full, a claim fails instead of getting an address from the aggregate around it.
     """
-    fitting = [
+    candidates = [
         prefix
         for prefix in plan.matching(claim.selector)
         if prefix.kind in source_kinds(claim)
@@ -117,8 +117,8 @@ def sources(plan: InstancePlan, claim: Claim) -> list[PlanPrefix]:
     def rank(prefix: PlanPrefix) -> tuple[int, int]:
         return source_kinds(claim).index(prefix.kind), prefix.block.version
 
-    best = min(map(rank, fitting), default=None)
-    return [prefix for prefix in fitting if rank(prefix) == best]
+    best = min(map(rank, candidates), default=None)
+    return [prefix for prefix in candidates if rank(prefix) == best]
 
 
 def source_kinds(claim: Claim) -> Sequence[PrefixKind]:
@@ -211,7 +211,7 @@ def satisfies(plan: InstancePlan, claim: Claim, block: Block) -> bool:
     kinds = source_kinds(claim) if claim.is_prefix else ADDRESS_SOURCES[claim.kind]
     selected = [
         prefix
-        for prefix in plan.around(block)
+        for prefix in plan.enclosing(block)
         if prefix.kind in kinds and claim.selector.matches(plan.labels_of(prefix))
     ]
     return any(
@@ -248,7 +248,7 @@ def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Addr
         for prefix in (plan.prefixes if GATEWAY_LABEL in selector_keys else ())
         if prefix.own_gateway
     ]
-    found = [
+    matches = [
         address
         for address in (*addresses, *gateways)
         if claim.family in {None, address.ip.version}
@@ -256,25 +256,25 @@ def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Addr
         and (labels := plan.labels_of_address(address))
         and claim.selector.matches(labels)
     ]
-    return sorted(found, key=lambda address: order(ip_network(address.ip)))
+    return sorted(matches, key=lambda address: order(ip_network(address.ip)))
 
 
-def is_selected(plan: InstancePlan, selector: Selector, held: PlanPrefix | Address) -> bool:
+def is_selected(plan: InstancePlan, selector: Selector, current: PlanPrefix | Address) -> bool:
     """Returns whether a selector matches a prefix or address, or any prefix that contains it."""
-    own = plan.labels_of(held) if isinstance(held, PlanPrefix) else plan.labels_of_address(held)
-    around = plan.around(held.block if isinstance(held, PlanPrefix) else held.ip)
-    return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, around)))
+    own = plan.labels_of(current) if isinstance(current, PlanPrefix) else plan.labels_of_address(current)
+    enclosing = plan.enclosing(current.block if isinstance(current, PlanPrefix) else current.ip)
+    return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, enclosing)))
 
 
 def resolve_query(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Holding | None:
     """Returns the lowest prefix or address that a query selects. An empty selector matches nothing."""
-    found: Sequence[PlanPrefix | Address]
+    candidates: Sequence[PlanPrefix | Address]
     if query.is_prefix:
         matching = plan.matching(query.selector) if query.selector.requirements else []
-        found = [prefix for prefix in matching if query.family in {None, prefix.block.version}]
+        candidates = [prefix for prefix in matching if query.family in {None, prefix.block.version}]
     else:
-        found = _selected(plan, query, addresses)
-    return next((plan.holding(held.owner, held) for held in found if held.owner), None)
+        candidates = _selected(plan, query, addresses)
+    return next((plan.holding(current.owner, current) for current in candidates if current.owner), None)
 
 
 def no_answer_error(query: Query) -> PlanError:

@@ -26,7 +26,7 @@ Ip: TypeAlias = IPv4Address | IPv6Address
 
 SELECTORS_MAX = 1024
 """The most selectors for which a plan caches the matching prefixes."""
-CARRIED_MAX = 16
+COPIED_ENTRIES_MAX = 16
 """The most entries of each cache that `InstancePlan.changed` copies to the new plan."""
 
 
@@ -71,7 +71,7 @@ class PlanPrefix:
         claimed = self.labels.get(names.GATEWAY)
         return self.own_gateway or (None if claimed is None else self.block[int(claimed)])
 
-    def sets_aside(self, address: Ip) -> bool:
+    def reserves(self, address: Ip) -> bool:
         """Returns whether a network prefix reserves an address as its network, broadcast or own address."""
         if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link
             return False
@@ -148,9 +148,9 @@ class InstancePlan:
         self._gaps: dict[Block, tuple[Range, ...]] = {}
         """The cached results of `gaps`."""
 
-    def changed(self, gone: Sequence[PlanPrefix], new: Sequence[PlanPrefix]) -> InstancePlan:
+    def changed(self, removed: Sequence[PlanPrefix], new: Sequence[PlanPrefix]) -> InstancePlan:
         """
-        Returns a copy of the plan with the prefixes in `gone` removed and those in `new` added.
+        Returns a copy of the plan without the prefixes in `removed`, and with those in `new`.
 
         The indexes are copied and updated, rather than rebuilt.
         """
@@ -158,10 +158,10 @@ class InstancePlan:
         plan.prefixes = self.prefixes.copy()
         plan._by_pool, plan._by_block = self._by_pool.copy(), self._by_block.copy()
         plan._lengths = sorted({*self._lengths, *(prefix.block.prefixlen for prefix in new)}, reverse=True)
-        plan._gaps = {} if gone else dict(islice(self._gaps.items(), CARRIED_MAX))
-        recent = islice(reversed(self._matching.items()), CARRIED_MAX)
-        plan._matching = {selector: [*found] for selector, found in recent}
-        for prefix in gone:
+        plan._gaps = {} if removed else dict(islice(self._gaps.items(), COPIED_ENTRIES_MAX))
+        recent = islice(reversed(self._matching.items()), COPIED_ENTRIES_MAX)
+        plan._matching = {selector: [*prefix_list] for selector, prefix_list in recent}
+        for prefix in removed:
             plan._remove(prefix)
         for prefix in new:
             plan._add(prefix)
@@ -169,17 +169,17 @@ class InstancePlan:
 
     def _remove(self, prefix: PlanPrefix) -> None:
         del self._by_pool[prefix.pool], self._by_block[_sort_key(prefix)]
-        for found in (self.prefixes, *self._matching.values()):
-            index = bisect_left(found, _sort_key(prefix), key=_sort_key)
-            if index < len(found) and found[index] is prefix:
-                del found[index]
+        for prefix_list in (self.prefixes, *self._matching.values()):
+            index = bisect_left(prefix_list, _sort_key(prefix), key=_sort_key)
+            if index < len(prefix_list) and prefix_list[index] is prefix:
+                del prefix_list[index]
 
     def _add(self, prefix: PlanPrefix) -> None:
         self._by_pool[prefix.pool] = self._by_block[_sort_key(prefix)] = prefix
         insort(self.prefixes, prefix, key=_sort_key)
-        for selector, found in self._matching.items():
+        for selector, prefix_list in self._matching.items():
             if selector.matches(self.labels_of(prefix)):
-                insort(found, prefix, key=_sort_key)
+                insort(prefix_list, prefix, key=_sort_key)
         for block, gaps in self._gaps.items():
             if block != prefix.block and covers(block, prefix.block):
                 self._gaps[block], _ = spliced(gaps, [range_of(prefix.block)], ())
@@ -197,7 +197,7 @@ class InstancePlan:
         """Returns the prefix that is exactly this block, or None."""
         return self._by_block.get(order(block))
 
-    def around(self, place: Block | Ip) -> list[PlanPrefix]:
+    def enclosing(self, place: Block | Ip) -> list[PlanPrefix]:
         """Returns the larger prefixes that contain a block or an address, starting with the direct parent."""
         block = ip_network(place)
         blocks = (block.supernet(new_prefix=length) for length in self._lengths if length < block.prefixlen)
@@ -220,10 +220,10 @@ class InstancePlan:
         """Returns whether a prefix is completely covered by its child prefixes."""
         return not self.gaps(prefix.block)
 
-    def without(self, gone: PlanPrefix) -> InstancePlan:
+    def without(self, removed: PlanPrefix) -> InstancePlan:
         """Returns the plan that would remain after deleting a prefix and everything inside it."""
         return InstancePlan(
-            self.instance, (other for other in self.prefixes if not covers(gone.block, other.block))
+            self.instance, (other for other in self.prefixes if not covers(removed.block, other.block))
         )
 
     def labels_of(self, prefix: PlanPrefix) -> dict[str, str]:
@@ -242,30 +242,30 @@ class InstancePlan:
 
         The result is empty if no planner created the allocation.
         """
-        around, owner, kind = self.around(address.ip), address.owner, address.labels.get(names.KIND, "")
-        if not around or owner is None or kind not in list(PrefixKind):
+        enclosing, owner, kind = self.enclosing(address.ip), address.owner, address.labels.get(names.KIND, "")
+        if not enclosing or owner is None or kind not in list(PrefixKind):
             return {}
-        system = names.system_labels(self.instance, owner, PrefixKind(kind), around[0].block)
-        return self.labels_of(around[0]) | names.user_labels(address.labels) | system
+        system = names.system_labels(self.instance, owner, PrefixKind(kind), enclosing[0].block)
+        return self.labels_of(enclosing[0]) | names.user_labels(address.labels) | system
 
     def matching(self, selector: Selector) -> list[PlanPrefix]:
         """Returns the prefixes that a selector matches, in address order."""
         if selector not in self._matching:
             if len(self._matching) >= SELECTORS_MAX:
                 self._matching.clear()
-            found = [prefix for prefix in self.prefixes if selector.matches(self.labels_of(prefix))]
-            self._matching[selector] = found
+            prefix_list = [prefix for prefix in self.prefixes if selector.matches(self.labels_of(prefix))]
+            self._matching[selector] = prefix_list
         return self._matching[selector]
 
-    def holding(self, owner: Owner, held: PlanPrefix | Address) -> Holding:
+    def holding(self, owner: Owner, current: PlanPrefix | Address) -> Holding:
         """Returns the result to report to the owner of a prefix or an address."""
-        around = self.around(held.block if isinstance(held, PlanPrefix) else held.ip)
-        if isinstance(held, PlanPrefix):
-            text = f"{held.block[int(held.labels.get(names.HOST, 0))]}/{held.block.prefixlen}"
-            gateway = held.own_gateway
-        elif around and held.labels.get(names.KIND) == PrefixKind.NETWORK:
-            text, gateway = f"{held.ip}/{around[0].block.prefixlen}", around[0].gateway
+        enclosing = self.enclosing(current.block if isinstance(current, PlanPrefix) else current.ip)
+        if isinstance(current, PlanPrefix):
+            text = f"{current.block[int(current.labels.get(names.HOST, 0))]}/{current.block.prefixlen}"
+            gateway = current.own_gateway
+        elif enclosing and current.labels.get(names.KIND) == PrefixKind.NETWORK:
+            text, gateway = f"{current.ip}/{enclosing[0].block.prefixlen}", enclosing[0].gateway
         else:
-            text, gateway = f"{held.ip}/{held.ip.max_prefixlen}", None
-        surroundings = names.digest([(str(outer), names.user_labels(outer.labels)) for outer in around])
-        return Holding(self.instance, owner, text, str(gateway) if gateway else None, surroundings)
+            text, gateway = f"{current.ip}/{current.ip.max_prefixlen}", None
+        parents_digest = names.digest([(str(outer), names.user_labels(outer.labels)) for outer in enclosing])
+        return Holding(self.instance, owner, text, str(gateway) if gateway else None, parents_digest)

@@ -27,7 +27,7 @@ from weaveipam.integrations.nephio import addresses, names, placement, prefixes
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, PlanPrefix
 from weaveipam.integrations.nephio.preview import Preview
-from weaveipam.integrations.nephio.store import Listed, PlanStore
+from weaveipam.integrations.nephio.store import Listing, PlanStore
 from weaveipam.integrations.nephio.values import (
     INSTANCE,
     Claim,
@@ -109,7 +109,7 @@ class Planner:
         """Raises the error that `claim` would currently raise, without changing anything."""
         await _with_retries(partial(self._check, claim))
 
-    async def kept(self, claim: Claim) -> Holding | None:
+    async def lookup_satisfying(self, claim: Claim) -> Holding | None:
         """Returns the owner's allocation if `claim` would keep it, and otherwise None. Changes nothing."""
         return await _with_retries(partial(self._lookup, claim.instance, claim.owner, claim))
 
@@ -170,16 +170,16 @@ class Planner:
         Callers that use `ttl_s` must call this periodically. An error in one instance is raised only after
         the other instances have been processed.
         """
-        deleted, refusals = [], []
+        deleted, errors = [], []
         for instance in await self.instances():
             try:
                 for owner in await _with_retries(partial(self._find_expired, instance)):
                     if await self._run_locked((instance, owner), partial(self._expire, instance, owner)):
                         deleted.append((instance, owner))  # noqa: PERF401 - every iteration awaits
             except PlanError as error:
-                refusals.append(error)
-        if refusals:
-            raise refusals[0]
+                errors.append(error)
+        if errors:
+            raise errors[0]
         return deleted
 
     async def _run_locked(self, lock_key: Hashable, step: Callable[[], Awaitable[T]]) -> T:
@@ -191,131 +191,135 @@ class Planner:
     async def _create_instance(self, instance: Instance, *, prune: bool) -> None:
         if instance.name not in await self._store.plans():
             await self._store.open(instance.name)
-        listed = {aggregate.owner for aggregate in instance.aggregates}
+        desired_owners = {aggregate.owner for aggregate in instance.aggregates}
         if not prune:
             return
         for prefix in (await self._store.plan(instance.name)).prefixes:
-            if prefix.owner.kind == INSTANCE and prefix.owner not in listed:
+            if prefix.owner.kind == INSTANCE and prefix.owner not in desired_owners:
                 await self._delete(instance.name, prefix.owner)
 
-    async def _find_held(
+    async def _find_current(
         self, plan: InstancePlan, owner: Owner, *, must_be_complete: bool = True
     ) -> PlanPrefix | Address | None:
-        return plan.of(owner) or await self._store.held(
+        return plan.of(owner) or await self._store.allocation_of(
             plan.instance, owner, must_be_complete=must_be_complete
         )
 
-    async def _fits(self, plan: InstancePlan, claim: Claim, held: PlanPrefix | Address) -> bool:
-        if isinstance(held, PlanPrefix):
-            return prefixes.fits(plan, claim, held)
-        return await addresses.fits(self._store, plan, claim, held)
+    async def _fits(self, plan: InstancePlan, claim: Claim, current: PlanPrefix | Address) -> bool:
+        if isinstance(current, PlanPrefix):
+            return prefixes.fits(plan, claim, current)
+        return await addresses.fits(self._store, plan, claim, current)
 
     async def _lookup(
         self, instance: InstanceName, owner: Owner, claim: Claim | None = None
     ) -> Holding | None:
         plan = await self._store.plan(instance)
-        held = await self._find_held(plan, owner)
-        if held is None or (claim is not None and not await self._fits(plan, claim, held)):
+        current = await self._find_current(plan, owner)
+        if current is None or (claim is not None and not await self._fits(plan, claim, current)):
             return None
-        return plan.holding(owner, held)
+        return plan.holding(owner, current)
 
     async def _query(self, query: Query) -> Holding:
         plan = await self._store.plan(query.instance)
-        own = await self._find_held(plan, query.owner)
-        if own is None or not placement.is_selected(plan, query.selector, own):
+        current = await self._find_current(plan, query.owner)
+        if current is None or not placement.is_selected(plan, query.selector, current):
             is_for_address = query.selector.requirements and not query.is_prefix
-            listed = await self._store.claims(plan.instance) if is_for_address else Listed([], ())
-            if response := placement.resolve_query(plan, query, listed.found):
+            listing = await self._store.claims(plan.instance) if is_for_address else Listing([], ())
+            if response := placement.resolve_query(plan, query, listing.allocations):
                 return response
-            listed.complete()
-        if own is None:
+            listing.require_complete()
+        if current is None:
             raise placement.no_answer_error(query)
-        return plan.holding(query.owner, own)
+        return plan.holding(query.owner, current)
 
     async def _claim(self, claim: Claim, ttl_s: int | None, *, is_known: bool) -> Holding:
         store = self._store
         plan = await store.plan(claim.instance)
         # For a new claim, it is safe to continue even if an unreachable daemon may have its key, because the
         # local daemon would then refuse to allocate that key again.
-        held = await self._find_held(plan, claim.owner, must_be_complete=is_known)
+        current = await self._find_current(plan, claim.owner, must_be_complete=is_known)
         labels = names.stored_labels(claim.labels) | names.owner_labels(claim.owner)
-        if ttl_s is not None and (held is None or names.EXPIRES in held.labels):
+        if ttl_s is not None and (current is None or names.EXPIRES in current.labels):
             await store.start_timer(claim.instance, claim.owner, ttl_s)
             labels[names.EXPIRES] = "true"
-        if held is not None and not await self._fits(plan, claim, held):
-            if isinstance(held, PlanPrefix) or not await addresses.is_dangling(store, plan, held):
-                return await self._replace(plan, claim, labels, held)
-            await self._release(plan, held)
-            held = None
-        return await self._store_claim(plan, claim, labels, held)
+        if current is not None and not await self._fits(plan, claim, current):
+            if isinstance(current, PlanPrefix) or not await addresses.is_dangling(store, plan, current):
+                return await self._replace(plan, claim, labels, current)
+            await self._release(plan, current)
+            current = None
+        return await self._store_claim(plan, claim, labels, current)
 
     async def _check(self, claim: Claim) -> None:
         plan = await self._store.plan(claim.instance)
-        held = await self._find_held(plan, claim.owner, must_be_complete=False)
-        if held is None or not await self._fits(plan, claim, held):
-            await self._preview(plan, claim, held)
+        current = await self._find_current(plan, claim.owner, must_be_complete=False)
+        if current is None or not await self._fits(plan, claim, current):
+            await self._preview(plan, claim, current)
 
-    async def _preview(self, plan: InstancePlan, claim: Claim, held: PlanPrefix | Address | None) -> None:
-        preview = Preview(self._daemon, plan, held)
+    async def _preview(self, plan: InstancePlan, claim: Claim, current: PlanPrefix | Address | None) -> None:
+        preview = Preview(self._daemon, plan, current)
         create = prefixes.create if claim.is_prefix else addresses.create
         await create(preview, preview.remaining, claim, names.owner_labels(claim.owner) | dict(claim.labels))
 
     async def _replace(
-        self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address
+        self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], current: PlanPrefix | Address
     ) -> Holding:
         """Replaces an owner's prefix or address, previewing the new claim before releasing the old one."""
-        await self._preview(plan, claim, held)
-        await self._release(plan, held)
+        await self._preview(plan, claim, current)
+        await self._release(plan, current)
         try:
             return await self._store_claim(await self._store.plan(claim.instance), claim, labels, None)
         except (PlanError, DaemonError):  # another client won a race, or a daemon is unreachable
             with suppress(PlanError, DaemonError):
-                if isinstance(held, PlanPrefix):
-                    await prefixes.restore(self._store, plan, held)
+                if isinstance(current, PlanPrefix):
+                    await prefixes.restore(self._store, plan, current)
                 else:
-                    await addresses.restore(self._store, plan, held)
+                    await addresses.restore(self._store, plan, current)
             raise
 
     async def _store_claim(
-        self, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: PlanPrefix | Address | None
+        self,
+        plan: InstancePlan,
+        claim: Claim,
+        labels: Mapping[str, str],
+        current: PlanPrefix | Address | None,
     ) -> Holding:
-        """Updates the prefix or address that the owner keeps, or creates one if `held` is None."""
+        """Updates the prefix or address that the owner keeps, or creates one if `current` is None."""
         store = self._store
-        if isinstance(held, PlanPrefix):
-            prefix = prefixes.desired_prefix(claim, held.block, labels, held)
-            await prefixes.update(store, plan, held, prefix)
+        if isinstance(current, PlanPrefix):
+            prefix = prefixes.desired_prefix(claim, current.block, labels, current)
+            await prefixes.update(store, plan, current, prefix)
             return plan.holding(claim.owner, prefix)
         if claim.is_prefix:
             return plan.holding(claim.owner, await prefixes.create(store, plan, claim, labels))
-        if held is None:
+        if current is None:
             address = await addresses.create(store, plan, claim, labels)
         else:
-            address = await addresses.update(store, plan, claim, labels, held)
+            address = await addresses.update(store, plan, claim, labels, current)
         await addresses.record_gateway(store, plan, address)
         return (await store.plan(claim.instance)).holding(claim.owner, address)
 
     async def _delete(self, instance: InstanceName, owner: Owner) -> None:
         plan = (await self._store.plans()).get(instance)
-        if plan is not None and (held := await self._find_held(plan, owner)):
-            await self._release(plan, held)
+        if plan is not None and (current := await self._find_current(plan, owner)):
+            await self._release(plan, current)
 
-    async def _release(self, plan: InstancePlan, held: PlanPrefix | Address) -> None:
-        if isinstance(held, PlanPrefix):
-            await prefixes.delete(self._store, plan, held)
+    async def _release(self, plan: InstancePlan, current: PlanPrefix | Address) -> None:
+        if isinstance(current, PlanPrefix):
+            await prefixes.delete(self._store, plan, current)
         else:
-            await addresses.delete(self._store, plan, held)
+            await addresses.delete(self._store, plan, current)
 
     async def _holdings(self, instance: InstanceName) -> list[Holding]:
         """Returns the current results of all claims in an instance, except dangling references."""
         plan = (await self._store.plans()).get(instance)
         if plan is None:
             return []
-        found = (await self._store.claims(instance)).complete()
-        referable = {address.ip for address in found if names.STATIC in address.labels}
+        allocations = (await self._store.claims(instance)).require_complete()
+        referable = {address.ip for address in allocations if names.STATIC in address.labels}
         referable.update(prefix.own_gateway for prefix in plan.prefixes if prefix.own_gateway)
-        valid = [address for address in found if not address.is_reference or address.ip in referable]
+        valid = [address for address in allocations if not address.is_reference or address.ip in referable]
         entries: list[PlanPrefix | Address] = [*plan.prefixes, *valid]
-        return [plan.holding(held.owner, held) for held in entries if held.owner]
+        return [plan.holding(current.owner, current) for current in entries if current.owner]
 
     async def _find_expired(self, instance: InstanceName) -> list[Owner]:
         """Returns the owners of the claims that have a time to live, but no running timer."""
@@ -323,28 +327,30 @@ class Planner:
         if plan is None:
             return []
         entries: list[PlanPrefix | Address] = [
-            *(await self._store.claims(instance, label=f"{names.EXPIRES}=true")).found,
+            *(await self._store.claims(instance, label=f"{names.EXPIRES}=true")).allocations,
             *(prefix for prefix in plan.prefixes if names.EXPIRES in prefix.labels),
         ]
         running = await self._timers(instance) if entries else set()
         return [
-            held.owner for held in entries if held.owner and names.timer_key_of(held.owner) not in running
+            current.owner
+            for current in entries
+            if current.owner and names.timer_key_of(current.owner) not in running
         ]
 
     async def _timers(self, instance: InstanceName) -> set[str]:
         """Returns the keys of an instance's records, which are its running timers and its references."""
-        return {record.key for record in (await self._store.records(instance)).complete()}
+        return {record.key for record in (await self._store.records(instance)).require_complete()}
 
     async def _expire(self, instance: InstanceName, owner: Owner) -> bool:
         """Deletes an expired claim, unless it was renewed or others refer to it. Returns whether it did."""
         plan = (await self._store.plans()).get(instance)
-        held = await self._find_held(plan, owner) if plan else None
-        if plan is None or held is None or names.EXPIRES not in held.labels:
+        current = await self._find_current(plan, owner) if plan else None
+        if plan is None or current is None or names.EXPIRES not in current.labels:
             return False
         if names.timer_key_of(owner) in await self._timers(instance):
             return False
         try:
-            await self._release(plan, held)
+            await self._release(plan, current)
         except PlanError as error:
             if error.reason is not Reason.REFERRED:
                 raise

@@ -3,7 +3,7 @@ Creates, updates and deletes the prefixes that k8s-ipam claims request.
 
 Each prefix is stored as a pool. A *static* claim specifies its prefix, whereas a *dynamic* claim specifies
 only a length, and a selector for the parent prefixes to take it from. In all functions, `plan` is a snapshot
-of the network instance's prefixes, and `held` is the prefix that the claim has now.
+of the network instance's prefixes, and `current` is the prefix that the claim has now.
 """
 
 from __future__ import annotations
@@ -18,34 +18,38 @@ from weaveipam.integrations.nephio.store import PlanStore
 from weaveipam.integrations.nephio.values import Block, Claim
 
 
-def fits(plan: InstancePlan, claim: Claim, held: PlanPrefix) -> bool:
+def fits(plan: InstancePlan, claim: Claim, current: PlanPrefix) -> bool:
     """Returns whether a claim's current prefix still satisfies the claim, so that it can be kept."""
-    return claim.is_prefix and held.kind is claim.kind and placement.satisfies(plan, claim, held.block)
+    return claim.is_prefix and current.kind is claim.kind and placement.satisfies(plan, claim, current.block)
 
 
 def desired_prefix(
-    claim: Claim, block: Block, labels: Mapping[str, str], held: PlanPrefix | None = None
+    claim: Claim, block: Block, labels: Mapping[str, str], current: PlanPrefix | None = None
 ) -> PlanPrefix:
     """
     Returns the desired state of a claim's prefix at `block`.
 
-    Pass `held` if the claim already has that block, so that its recorded gateway is preserved.
+    Pass `current` if the claim already has that block, so that its recorded gateway is preserved.
     """
     stored = dict(labels)
     if claim.static is not None and (host := int(claim.static.ip) - int(block[0])):
         stored[names.HOST] = str(host)
-    if held is not None and names.GATEWAY in held.labels:
-        stored[names.GATEWAY] = held.labels[names.GATEWAY]
+    if current is not None and names.GATEWAY in current.labels:
+        stored[names.GATEWAY] = current.labels[names.GATEWAY]
     return PlanPrefix(names.pool_of(claim.instance, claim.owner), claim.kind, block, stored)
 
 
-async def update(store: PlanStore, plan: InstancePlan, held: PlanPrefix, new: PlanPrefix) -> None:
+async def update(store: PlanStore, plan: InstancePlan, current: PlanPrefix, new: PlanPrefix) -> None:
     """Changes a prefix's labels and `own_address`. The prefixes and addresses inside it are not affected."""
     own = new.own_address
-    if own is not None and own != held.own_address and (user := await store.user(plan.instance, own)):
-        detail = f"The {user} is in use. Delete that claim, or write the prefix with another host part."
+    if (
+        own is not None
+        and own != current.own_address
+        and (occupant := await store.allocation_at(plan.instance, own))
+    ):
+        detail = f"The {occupant} is in use. Delete that claim, or write the prefix with another host part."
         raise PlanError(Reason.TAKEN, detail)
-    if new != held:
+    if new != current:
         await store.put(plan.instance, new, exists=True)
 
 
@@ -74,24 +78,24 @@ async def _choose_block(store: PlanStore, plan: InstancePlan, claim: Claim) -> B
         return placement.block_at_index(sources[0], claim, claim.index)
     incomplete = []
     for source in sources:
-        listed = await store.addresses(plan.instance, source.block, pool=source.pool)
-        used, gaps = [address.block for address in listed.found], plan.gaps(source.block)
-        avoided = await store.unreachable_ranges(plan.instance, listed, source.block.version)
+        listing = await store.addresses(plan.instance, source.block, pool=source.pool)
+        used, gaps = [address.block for address in listing.allocations], plan.gaps(source.block)
+        avoided = await store.unreachable_ranges(plan.instance, listing, source.block.version)
         if block := placement.best_fit(source.block, used, claim.length, avoided, gaps):
             return block
         if avoided and placement.best_fit(source.block, used, claim.length, among=gaps):
-            incomplete.append(listed)
-    for listed in incomplete:
-        listed.complete()  # raises, because an unreachable daemon may have room
+            incomplete.append(listing)
+    for listing in incomplete:
+        listing.require_complete()  # raises, because an unreachable daemon may have room
     raise placement.no_room_error(claim, sources)
 
 
 async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: PlanPrefix) -> PlanPrefix:
     """Creates the prefix `new`, and moves the parent's addresses that lie inside it to the new prefix."""
     placement.check_prefix(plan, claim, new.block)
-    outer = plan.around(new.block)[:1]
-    found = (await store.addresses(plan.instance, new.block)).complete() if outer else []
-    moved = [address for address in found if plan.around(address.ip)[:1] == outer]
+    outer = plan.enclosing(new.block)[:1]
+    allocations = (await store.addresses(plan.instance, new.block)).require_complete() if outer else []
+    moved = [address for address in allocations if plan.enclosing(address.ip)[:1] == outer]
     placement.check_addresses_inside(new, moved)
     # The daemons can create a pool only where no address is allocated. So release the existing addresses, and
     # allocate them again afterwards. In between, the cooldown of released addresses keeps other clients from
@@ -107,16 +111,16 @@ async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: Pl
     return new
 
 
-async def restore(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None:
+async def restore(store: PlanStore, plan: InstancePlan, current: PlanPrefix) -> None:
     """Recreates a deleted prefix, without its former contents."""
-    labels = {name: value for name, value in held.labels.items() if name != names.GATEWAY}
-    await store.put(plan.instance, replace(held, labels=labels))
+    labels = {name: value for name, value in current.labels.items() if name != names.GATEWAY}
+    await store.put(plan.instance, replace(current, labels=labels))
 
 
-async def delete(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None:
+async def delete(store: PlanStore, plan: InstancePlan, current: PlanPrefix) -> None:
     """Deletes a prefix, all prefixes and addresses inside it, and any references to those addresses."""
-    nested = [*reversed(plan.inside(held.block)), held]
-    inside = (await store.addresses(plan.instance, held.block)).complete()
+    nested = [*reversed(plan.inside(current.block)), current]
+    inside = (await store.addresses(plan.instance, current.block)).require_complete()
     records = await store.records(plan.instance)
     can_be_selected = any(names.STATIC in address.labels for address in inside) or any(
         prefix.own_gateway for prefix in nested
@@ -125,8 +129,10 @@ async def delete(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None
     # too. So if the prefix contains such an address, an incomplete list of references is not good enough.
     if records.unanswered and can_be_selected:
         records = await store.claims(plan.instance)
-        records.complete()
-    references = [record for record in records.found if record.is_reference and record.ip in held.block]
+        records.require_complete()
+    references = [
+        record for record in records.allocations if record.is_reference and record.ip in current.block
+    ]
     await store.release(plan.instance, references + inside)
     for prefix in nested:
         await store.delete_pool(prefix.pool)

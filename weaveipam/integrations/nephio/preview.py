@@ -10,7 +10,7 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason as Refusal
 from weaveipam.integrations.nephio import names, placement
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, covers
-from weaveipam.integrations.nephio.store import Listed, PlanStore
+from weaveipam.integrations.nephio.store import Listing, PlanStore
 from weaveipam.integrations.nephio.values import Block, InstanceName
 
 
@@ -18,21 +18,25 @@ class Preview(PlanStore):
     """
     A read-only `PlanStore` for a dry run of `addresses.create` or `prefixes.create`.
 
-    It behaves as if the owner's current prefix or address (`gone`) had been released, and rejects what the
+    It behaves as if the owner's current prefix or address (`removed`) had been released, and rejects what the
     daemons would reject. It treats an unreachable daemon's addresses as free, so that such a daemon never
     blocks a change.
     """
 
-    def __init__(self, daemon: InternalClient, plan: InstancePlan, gone: PlanPrefix | Address | None) -> None:
+    def __init__(
+        self, daemon: InternalClient, plan: InstancePlan, removed: PlanPrefix | Address | None
+    ) -> None:
         super().__init__(daemon)
-        self.remaining = plan.without(gone) if isinstance(gone, PlanPrefix) else plan
+        self.remaining = plan.without(removed) if isinstance(removed, PlanPrefix) else plan
         """The plan as it would be after the release."""
-        self._gone = gone
+        self._removed = removed
 
-    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
+    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listing:
         """Lists the allocations in a block, omitting those that would have been released."""
-        listed = await super().addresses(instance, block, **filters)
-        return listed._replace(found=[address for address in listed.found if not self._is_released(address)])
+        listing = await super().addresses(instance, block, **filters)
+        return listing._replace(
+            allocations=[address for address in listing.allocations if not self._is_released(address)]
+        )
 
     async def allocate(
         self,
@@ -44,9 +48,9 @@ class Preview(PlanStore):
     ) -> Address:
         """Checks that the address is free or that a parent has room, and returns a placeholder result."""
         if address is not None:
-            user = await self.user(instance, address, must_be_complete=False)
-            if user is not None and user.key != key:
-                raise RefusedError(Refusal.IN_USE, f"The {user} is in use.")
+            occupant = await self.allocation_at(instance, address, must_be_complete=False)
+            if occupant is not None and occupant.key != key:
+                raise RefusedError(Refusal.IN_USE, f"The {occupant} is in use.")
         elif parents and not await self._has_room(parents):
             raise RefusedError(Refusal.EXHAUSTED, f"The {parents[0]} is full.")
         return Address(key, "", names.RECORDS, labels)
@@ -58,16 +62,16 @@ class Preview(PlanStore):
         """Does nothing."""
 
     def _is_released(self, address: Address) -> bool:
-        return self._gone is not None and covers(self._gone.block, address.block)
+        return self._removed is not None and covers(self._removed.block, address.block)
 
     async def _has_room(self, parents: Sequence[PlanPrefix]) -> bool:
         for parent in parents:
             block = parent.block
             special = (block[0], block[-1], parent.own_address or block[0])
-            used = [ip_network(address) for address in special if parent.sets_aside(address)]
+            used = [ip_network(address) for address in special if parent.reserves(address)]
             used += [inner.block for inner in self.remaining.inside(block)]
-            listed = await self.addresses(self.remaining.instance, block, pool=parent.pool)
-            used += [held.block for held in listed.found]
+            listing = await self.addresses(self.remaining.instance, block, pool=parent.pool)
+            used += [current.block for current in listing.allocations]
             if placement.best_fit(block, used, block.max_prefixlen):
                 return True
         return False

@@ -38,17 +38,17 @@ CONCURRENT_RELEASES_MAX = 16
 _ALL_ADDRESSES = (ip_network("0.0.0.0/0"), ip_network("::/0"))
 
 
-class Listed(NamedTuple):
+class Listing(NamedTuple):
     """A possibly incomplete list of allocations, from the members that responded."""
 
-    found: list[Address]
+    allocations: list[Address]
     unanswered: Sequence[SilentMember]
     """The members that did not respond, and may have more allocations."""
 
-    def complete(self) -> list[Address]:
-        """Returns `found`, or raises PlanError if the list may be incomplete."""
+    def require_complete(self) -> list[Address]:
+        """Returns `allocations`, or raises PlanError if the list may be incomplete."""
         _check_complete(self.unanswered)
-        return self.found
+        return self.allocations
 
 
 class _KnownPool(NamedTuple):
@@ -121,16 +121,16 @@ class PlanStore:
 
     def _apply(self, changes: PoolChanges) -> None:
         """Caches the changed pools, and updates the plans of their networks."""
-        gone = [*self._networks] if changes["complete"] else changes["deleted"]
+        removed = [*self._networks] if changes["complete"] else changes["deleted"]
         # The old and the new versions of the changed pools, by network.
         changed: dict[str, tuple[list[_KnownPool], list[_KnownPool]]] = {}
-        for name in (*gone, *(pool["name"] for pool in changes["pools"])):
+        for name in (*removed, *(pool["name"] for pool in changes["pools"])):
             if network := self._networks.pop(name, ""):
                 changed.setdefault(network, ([], []))[0].append(self._pools[network].pop(name))
         for pool in changes["pools"]:
             self._networks[pool["name"]] = network = pool["network"]
-            self._pools.setdefault(network, {})[pool["name"]] = known = _parse_pool(pool)
-            changed.setdefault(network, ([], []))[1].append(known)
+            self._pools.setdefault(network, {})[pool["name"]] = cached_pool = _parse_pool(pool)
+            changed.setdefault(network, ([], []))[1].append(cached_pool)
         for network, (old, new) in changed.items():
             self._update_plan(network, old, new)
 
@@ -178,8 +178,10 @@ class PlanStore:
             return
         pools = dict(self._pools.get(network, {}))
         if pools:
-            found = [(await self.addresses(instance, block)).complete() for block in _ALL_ADDRESSES]
-            unique = {(address.key, address.node): address for addresses in found for address in addresses}
+            listings = [
+                (await self.addresses(instance, block)).require_complete() for block in _ALL_ADDRESSES
+            ]
+            unique = {(address.key, address.node): address for addresses in listings for address in addresses}
             await self.release(instance, list(unique.values()))
         # Delete inner prefixes before outer ones, and the internal pools, which have no kind, last.
         nested = sorted(_prefixes(pools.values()), key=lambda prefix: order(prefix.block), reverse=True)
@@ -215,29 +217,29 @@ class PlanStore:
         """Deletes a pool, which must be empty."""
         await self._daemon.delete_pool(name)
 
-    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listed:
+    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listing:
         """
         Lists the allocations in a block. Only the members that own part of the block are queried.
 
         `filters` can contain the HTTP API's `pool` and `label` parameters.
         """
-        listed = await self._daemon.listing(network=names.network_of(instance), within=block, **filters)
-        return Listed(_addresses(listed.allocations), listed.unanswered)
+        listing = await self._daemon.listing(network=names.network_of(instance), within=block, **filters)
+        return Listing(_addresses(listing.allocations), listing.unanswered)
 
-    async def claims(self, instance: InstanceName, **filters: str) -> Listed:
+    async def claims(self, instance: InstanceName, **filters: str) -> Listing:
         """
         Lists the addresses and references of all claims in an instance.
 
         Every claim has a cluster-wide key, so only the members that may have such keys are queried.
         """
-        listed = await list_named(self._daemon, network=names.network_of(instance), **filters)
-        return Listed(_addresses(listed.allocations), listed.unanswered)
+        listing = await list_named(self._daemon, network=names.network_of(instance), **filters)
+        return Listing(_addresses(listing.allocations), listing.unanswered)
 
-    async def records(self, instance: InstanceName) -> Listed:
+    async def records(self, instance: InstanceName) -> Listing:
         """Lists an instance's records, which are its references and expiry timers."""
         return await self.addresses(instance, names.RECORDS)
 
-    async def held(
+    async def allocation_of(
         self, instance: InstanceName, owner: Owner, *, must_be_complete: bool = True
     ) -> Address | None:
         """
@@ -247,24 +249,26 @@ class PlanStore:
         `must_be_complete` is false.
         """
         key = names.key_of(owner)
-        listed = await ask_owner(self._daemon, cluster_name(key), network=names.network_of(instance))
-        found = _addresses(allocation for allocation in listed.allocations if allocation.key == key)
-        return _first(Listed(found, listed.unanswered), must_be_complete=must_be_complete)
+        listing = await ask_owner(self._daemon, cluster_name(key), network=names.network_of(instance))
+        allocations = _addresses(allocation for allocation in listing.allocations if allocation.key == key)
+        return _first(Listing(allocations, listing.unanswered), must_be_complete=must_be_complete)
 
-    async def user(
+    async def allocation_at(
         self, instance: InstanceName, address: Ip, *, must_be_complete: bool = True
     ) -> Address | None:
-        """Returns the allocation of an address, or None. See `held` for `must_be_complete`."""
+        """Returns the allocation of an address, or None. See `allocation_of` for `must_be_complete`."""
         return _first(await self.addresses(instance, ip_network(address)), must_be_complete=must_be_complete)
 
-    async def unreachable_ranges(self, instance: InstanceName, listed: Listed, version: int) -> list[Range]:
-        """Returns the ranges of one IP version whose owners did not respond to the query for `listed`."""
-        if not listed.unanswered:
+    async def unreachable_ranges(self, instance: InstanceName, listing: Listing, version: int) -> list[Range]:
+        """Returns the ranges of one IP version whose owners did not respond to the query for `listing`."""
+        if not listing.unanswered:
             return []
-        silent = {(member.name, member.incarnation) for member in listed.unanswered}
+        unresponsive = {(member.name, member.incarnation) for member in listing.unanswered}
         runs = await self._daemon.ring(names.network_of(instance))
         owned = (
-            parse_range(run["range"]) for run in runs if (run["owner"], run["owner_incarnation"]) in silent
+            parse_range(run["range"])
+            for run in runs
+            if (run["owner"], run["owner_incarnation"]) in unresponsive
         )
         return [addresses for family, addresses in owned if family == version]
 
@@ -360,8 +364,15 @@ def _addresses(allocations: Iterable[Allocation]) -> list[Address]:
     ]
 
 
-def _first(listed: Listed, *, must_be_complete: bool) -> Address | None:
-    return next(iter(listed.complete() if must_be_complete and not listed.found else listed.found), None)
+def _first(listing: Listing, *, must_be_complete: bool) -> Address | None:
+    return next(
+        iter(
+            listing.require_complete()
+            if must_be_complete and not listing.allocations
+            else listing.allocations
+        ),
+        None,
+    )
 
 
 def _check_complete(unanswered: Sequence[SilentMember]) -> None:

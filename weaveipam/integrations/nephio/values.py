@@ -47,7 +47,7 @@ class Owner(NamedTuple):
     """`IPClaim`, `IPPrefix`, `NetworkInstance`, or the `KIND.VERSION.GROUP` of another claiming object."""
     namespace: str
     name: str
-    made_for: str = ""
+    on_behalf_of: str = ""
     """The `NAMESPACE/NAME` of the object on whose behalf a client claims, if it differs from the claim's."""
 
     @classmethod
@@ -68,9 +68,9 @@ class Owner(NamedTuple):
         if rest.partition(".")[2] in {"", GROUP, *RETIRED_GROUPS}:
             kind = CLAIM if short_kind in {"", RETIRED_CLAIM} else short_kind
         namespace = namespace or DEFAULT_NAMESPACE
-        made_for = f"{owner_namespace or namespace}/{owner_name or name}"
-        is_own = kind == INSTANCE or made_for == f"{namespace}/{name}"
-        return cls(kind, namespace, name, "" if is_own else made_for)
+        on_behalf_of = f"{owner_namespace or namespace}/{owner_name or name}"
+        is_own = kind == INSTANCE or on_behalf_of == f"{namespace}/{name}"
+        return cls(kind, namespace, name, "" if is_own else on_behalf_of)
 
     def __str__(self) -> str:
         return f"{self.kind.partition('.')[0]} {self.namespace}/{self.name}"
@@ -132,7 +132,7 @@ class Holding:
     """The value for `status.prefix`. A network address has its network's length, as in `10.0.1.2/24`."""
     gateway: str | None = None
     """The value for `status.gateway`, if there is a gateway."""
-    surroundings: str = ""
+    parents_digest: str = ""
     """A hash of the enclosing prefixes, which is used only to detect changes to them."""
 
     @property

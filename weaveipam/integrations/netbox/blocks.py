@@ -25,7 +25,7 @@ def range_of(network: Network) -> Range:
 
 def ranges_in(texts: Iterable[str], family: Family) -> tuple[Range, ...]:
     """Parses ranges, and returns the union of those in one family, as sorted, disjoint ranges."""
-    return union(addresses for found, addresses in map(parse_range, texts) if found is family)
+    return union(addresses for range_family, addresses in map(parse_range, texts) if range_family is family)
 
 
 def addresses_of(record: Record) -> str:
@@ -130,12 +130,16 @@ def _inherited_settings(source: Source, pool: Document | None) -> Mapping[str, A
     family = Family(source.prefix.version)
     if pool:
         for entry in range_tables(pool["definition"]["ranges"]):
-            found, addresses = parse_range(entry["range"])
-            if found is family:
+            range_family, addresses = parse_range(entry["range"])
+            if range_family is family:
                 same_link = source.subnet == "prefix" and range_of(source.prefix).covers(addresses)
                 routes = [route for route in entry.get("routes", ()) if same_link or "gw" not in route]
-                kept = {"dns": entry.get("dns"), "routes": routes, "vlan": same_link and entry.get("vlan")}
-                return {key: value for key, value in kept.items() if value}
+                settings = {
+                    "dns": entry.get("dns"),
+                    "routes": routes,
+                    "vlan": same_link and entry.get("vlan"),
+                }
+                return {key: value for key, value in settings.items() if value}
     return {}
 
 

@@ -157,7 +157,7 @@ class NetBox:
                 NetBox ignores filters that it does not know.
             keep: Returns whether a record matches.
         """
-        found: list[Record] = []
+        records: list[Record] = []
         last = 0
         while True:
             # Paginate by ID, because offsets skip records after a concurrent deletion, and the `next` URL is
@@ -170,9 +170,9 @@ class NetBox:
                 if record["id"] <= last:
                     raise DeniedError(f"{self.url}{path} ignores `ordering` or `id__gt`. Check its proxy")
                 last = record["id"]
-            found += filter(keep, page["results"])
+            records += filter(keep, page["results"])
             if not page.get("next") or not page["results"]:
-                return found
+                return records
 
     async def id_of(self, path: str, field: str, value: str) -> int:
         """
@@ -181,13 +181,15 @@ class NetBox:
         Raises:
             RejectedError: there is no such record, or there are several.
         """
-        found = await self.records(path, {field: value}, lambda record: record[field] == value)
-        if len(found) != 1:
+        records = await self.records(path, {field: value}, lambda record: record[field] == value)
+        if len(records) != 1:
             kind = "VRF" if path == VRFS else "tenant"
-            advice = "Rename all but one" if found else "Create it, or let the token view it"
-            message = f"NetBox has {len(found) or 'no'} {kind}{'s' * bool(found)} with the {field} {value!r}"
+            advice = "Rename all but one" if records else "Create it, or let the token view it"
+            message = (
+                f"NetBox has {len(records) or 'no'} {kind}{'s' * bool(records)} with the {field} {value!r}"
+            )
             raise RejectedError(HTTPStatus.NOT_FOUND, f"{message}. {advice}")
-        return int(found[0]["id"])
+        return int(records[0]["id"])
 
     async def update_if_unchanged(self, path: str, record: Record, changes: Record) -> bool:
         """Updates a record unless it was changed or deleted since it was read. Returns whether it did."""
@@ -300,8 +302,10 @@ def missing_fields_update(record: Record, custom_fields: Mapping[str, Any]) -> R
     NetBox rejects every update of a record that lacks a required field, even if the field was defined after
     the record was created.
     """
-    present = record.get("custom_fields") or {}
-    missing = {name: value for name, value in custom_fields.items() if present.get(name) in (None, "", [])}
+    current_values = record.get("custom_fields") or {}
+    missing = {
+        name: value for name, value in custom_fields.items() if current_values.get(name) in (None, "", [])
+    }
     return {"custom_fields": missing} if missing else {}
 
 

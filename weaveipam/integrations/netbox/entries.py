@@ -30,7 +30,7 @@ _USER = re.compile(r"\S+ (?:(?P<key>.+) on \S+(?: as (?P<name>.+)|.*)|(?P<whole>
 """Parses a description that consists of a mark and the result of `_user_of`."""
 
 
-class RecordPlace(NamedTuple):
+class RecordLocation(NamedTuple):
     """The kind (API path), VRF and address of a NetBox record. Each such location should have one record."""
 
     path: str
@@ -61,16 +61,16 @@ class RecordContent(NamedTuple):
         """Extracts the synchronized fields from a NetBox record."""
         return cls(str(ip_interface(record[FIELDS[path]])), record["description"])
 
-    def is_for_user_of(self, wanted: RecordContent) -> bool:
+    def has_same_user(self, desired: RecordContent) -> bool:
         """
-        Returns whether this record describes the same user as the desired record `wanted`.
+        Returns whether this record describes the same user as the desired record `desired`.
 
         A key, pod or sticky name counts as the same user even if it has moved to another node. So does a
         description that a person has extended, or has edited so that it identifies no user.
         """
         users = _users_in(self.description)
-        is_extended = f"{self.description} ".startswith(f"{wanted.description} ")
-        return is_extended or not users or bool(users & _users_in(wanted.description))
+        is_extended = f"{self.description} ".startswith(f"{desired.description} ")
+        return is_extended or not users or bool(users & _users_in(desired.description))
 
 
 class Discrepancy(NamedTuple):
@@ -85,36 +85,36 @@ class Discrepancy(NamedTuple):
 
 async def read_entries(
     daemon: InternalClient, config: NetBoxConfig, mark: Mark, pools: list[str | None]
-) -> tuple[dict[RecordPlace, RecordContent], list[str]]:
+) -> tuple[dict[RecordLocation, RecordContent], list[str]]:
     """
     Returns the desired records for the allocations in `pools`, and the members that did not respond.
 
     None in `pools` stands for all pools.
     """
-    entries: dict[RecordPlace, RecordContent] = {}
-    silent: set[str] = set()
+    entries: dict[RecordLocation, RecordContent] = {}
+    unresponsive: set[str] = set()
     for pool in pools:
         try:
             async for allocation in daemon.allocations(pool=pool):
-                for place, entry in _entries(allocation, pool, config.vrf_of(allocation.network), mark):
+                for location, entry in _entries(allocation, pool, config.vrf_of(allocation.network), mark):
                     # Two members may list the same address. `min` makes the same choice in every round.
-                    entries[place] = min(entry, entries.get(place, entry))
+                    entries[location] = min(entry, entries.get(location, entry))
         except IncompleteError as error:
-            silent |= {member.name for member in error.unanswered}
-    return entries, sorted(silent)
+            unresponsive |= {member.name for member in error.unanswered}
+    return entries, sorted(unresponsive)
 
 
 def _entries(
     allocation: Allocation, pool: str | None, vrf: str, mark: Mark
-) -> Iterator[tuple[RecordPlace, RecordContent]]:
+) -> Iterator[tuple[RecordLocation, RecordContent]]:
     description = mark.describe(_user_of(allocation))
     for assigned in allocation.addresses:
         if pool in {None, assigned.pool} and assigned.address not in _DUMMY_ADDRESSES:
             cidr = (
                 str(assigned.block) if assigned.is_block else f"{assigned.address}/{assigned.prefix_length}"
             )
-            place = RecordPlace.of(PREFIXES if assigned.is_block else ADDRESSES, vrf, cidr)
-            yield place, RecordContent(str(ip_interface(cidr)), description)
+            location = RecordLocation.of(PREFIXES if assigned.is_block else ADDRESSES, vrf, cidr)
+            yield location, RecordContent(str(ip_interface(cidr)), description)
 
 
 def _user_of(allocation: Allocation) -> str:
@@ -134,5 +134,5 @@ def _user_of(allocation: Allocation) -> str:
 
 def _users_in(description: str) -> set[str]:
     """Returns the key, pod, name or Service in a description, or an empty set if it was edited by hand."""
-    found = _USER.fullmatch(description)
-    return {re.sub("^(name/|Pod )", "", text) for text in found.groups() if text} if found else set()
+    match = _USER.fullmatch(description)
+    return {re.sub("^(name/|Pod )", "", text) for text in match.groups() if text} if match else set()

@@ -27,7 +27,7 @@ from weaveipam.integrations.netbox.blocks import addresses_of, range_of, ranges_
 from weaveipam.integrations.netbox.client import ADDRESSES, BATCH, PREFIXES, RANGES, NetBox, Record
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
-from weaveipam.integrations.netbox.protection import Exposure
+from weaveipam.integrations.netbox.protection import Unprotected
 from weaveipam.integrations.netbox.source import CONSENSUS_WAIT_S, BlockSupplier
 
 
@@ -37,7 +37,7 @@ class Survey(NamedTuple):
     vrf: str
     unknown: Sequence[Range]
     """The pool's addresses that are in the source's prefix, but not in any of its blocks in NetBox."""
-    exposure: Exposure
+    unprotected: Unprotected
     """The pool's addresses that NetBox would still offer to other clients."""
     foreign: Sequence[Range]
     """The addresses that other clients have recorded and the pool does not exclude, sorted and disjoint."""
@@ -60,12 +60,12 @@ class Guard:
         self._mark = Mark.of(supplier.cluster, "block")
         self._mirror_mark = Mark.of(supplier.cluster)
 
-    async def survey(self, pool: Document, kept: Iterable[Discrepancy]) -> Survey:
+    async def survey(self, pool: Document, undeletable: Iterable[Discrepancy]) -> Survey:
         """
         Reads the pool's blocks from NetBox, and compares them with the pool.
 
-        `kept` lists the mirror's records of released addresses that cannot be deleted, because a NetBox user
-        has assigned them to an interface. These addresses count as foreign.
+        `undeletable` lists the mirror's records of released addresses that cannot be deleted, because a
+        NetBox user has assigned them to an interface. These addresses count as foreign.
         """
         vrf = self._config.vrf_of(pool["network"])
         prefixes = await self._netbox.records(
@@ -78,7 +78,7 @@ class Guard:
         in_prefix = _intersect(self._parse(pool["ranges"]), [range_of(self.source.prefix)])
         in_blocks, unknown = _intersect(union(blocks), in_prefix), subtract(in_prefix, union(blocks))
         if not in_blocks:
-            return Survey(vrf, unknown, Exposure(), (), ())
+            return Survey(vrf, unknown, Unprotected(), (), ())
         reserved = self._parse(pool["reserved"])
         # Gateways need a record in NetBox. A gateway that the pool has reserved is left out, because a client
         # can allocate it, and the mirror then writes its record.
@@ -101,12 +101,12 @@ class Guard:
             for child in self._ranges_of([record])
             if any(block != child and block.covers(child) for block in blocks)
         )
-        assigned = self._parse(found.address for found in kept if found.vrf == vrf)
+        assigned = self._parse(difference.address for difference in undeletable if difference.vrf == vrf)
         recorded = union([*addresses, *self._ranges_of(others), *children, *assigned])
         foreign = subtract(_intersect(recorded, in_blocks), self._parse(pool["excluded"]))
-        in_use = [block for block in blocks if meeting(in_blocks, block)]
-        exposure = self._supplier.protection.find_exposure(in_use, gateways, addresses, ranges)
-        return Survey(vrf, unknown, exposure, foreign, unreserved=subtract(foreign, reserved))
+        pool_blocks = [block for block in blocks if meeting(in_blocks, block)]
+        unprotected = self._supplier.protection.find_unprotected(pool_blocks, gateways, addresses, ranges)
+        return Survey(vrf, unknown, unprotected, foreign, unreserved=subtract(foreign, reserved))
 
     async def reserve(self, survey: Survey) -> list[str]:
         """Reserves the survey's unreserved foreign addresses in the pool, and returns their ranges."""
@@ -120,19 +120,19 @@ class Guard:
 
     async def protect(self, survey: Survey) -> list[str]:
         """Writes missing gateway records and IP ranges. Returns advice for those that NetBox rejects."""
-        return await self._supplier.protection.protect(survey.vrf, survey.exposure)
+        return await self._supplier.protection.protect(survey.vrf, survey.unprotected)
 
-    async def taken(self, survey: Survey) -> list[Discrepancy]:
+    async def find_conflicts(self, survey: Survey) -> list[Discrepancy]:
         """Returns the foreign addresses that the pool has allocated. Unreachable members are skipped."""
         if not survey.foreign:
             return []
-        found = []
+        conflicts = []
         async for allocation in self._daemon.allocations(pool=self.source.pool, partial=True):
-            texts = (str(given.block if given.is_block else given.address) for given in allocation.addresses)
+            texts = (str(item.block if item.is_block else item.address) for item in allocation.addresses)
             for overlap in _intersect(self._parse(texts), survey.foreign):
                 why = f"{allocation.key} on {allocation.node} has it; NetBox has it for another use"
-                found.append(Discrepancy("taken", self._format(overlap), survey.vrf, why))
-        return found
+                conflicts.append(Discrepancy("taken", self._format(overlap), survey.vrf, why))
+        return conflicts
 
     def unknown_blocks(self, survey: Survey) -> list[Discrepancy]:
         """Returns the pool's ranges that have no block in NetBox, which could give them to other clients."""
@@ -143,15 +143,15 @@ class Guard:
 
     async def differences(self, survey: Survey) -> list[Discrepancy]:
         """Returns every discrepancy that a survey shows, without changing anything."""
-        pool, exposure = f"pool {self.source.pool}", survey.exposure
-        offered = (*exposure.uncovered, *self._ranges_of(exposure.open_ranges))
+        pool, unprotected = f"pool {self.source.pool}", survey.unprotected
+        offered = (*unprotected.uncovered, *self._ranges_of(unprotected.unpopulated_ranges))
         kinds = (
             ("unreserved", survey.unreserved, f"NetBox has it for another use, and {pool} may allocate it"),
-            ("unprotected", exposure.gateways, f"this gateway of {pool} has no record"),
+            ("unprotected", unprotected.gateways, f"this gateway of {pool} has no record"),
             ("unprotected", offered, f"{pool} has it, and NetBox offers it"),
         )
         return (
-            await self.taken(survey)
+            await self.find_conflicts(survey)
             + self.unknown_blocks(survey)
             + [
                 Discrepancy(kind, self._format(piece), survey.vrf, why)

@@ -84,7 +84,10 @@ class Synchronizer:
     @property
     def problems(self) -> dict[str, list[str]]:
         """The problem messages from the last round, for each of `source`, `mirror` and `guard`."""
-        return {part: [problem.detail for problem in found] for part, found in self._problems.items()}
+        return {
+            part: [problem.detail for problem in part_problems]
+            for part, part_problems in self._problems.items()
+        }
 
     async def run(self) -> None:
         """Runs until cancelled. Each part has its own task, so a long mirror backlog cannot delay sources."""
@@ -111,24 +114,26 @@ class Synchronizer:
     async def differences(self) -> list[Discrepancy]:
         """Compares NetBox with the cluster, without changing anything. Raises one of `FAILURES`."""
         await self._check_cluster()
-        found: list[Discrepancy] = []
+        discrepancies: list[Discrepancy] = []
         pools = await read_pools(self._daemon)
         for supplier in self._suppliers:
-            found += await supplier.differences(pools)
+            discrepancies += await supplier.differences(pools)
         if self._config.mirror:
             await self.mirror.read_cluster()
             await self.mirror.read_netbox()
-            found += await self.mirror.differences()
-            found += [Discrepancy("no-pool", "", "", problem) for problem in self._unknown_pools()]
+            discrepancies += await self.mirror.differences()
+            discrepancies += [Discrepancy("no-pool", "", "", problem) for problem in self._unknown_pools()]
         # The first three fields (kind, address and VRF) identify a discrepancy.
-        listed = {difference[:3] for difference in found}
+        seen_keys = {difference[:3] for difference in discrepancies}
         for guard in self._guards:
             if pool := pools.by_name.get(guard.source.pool):
                 more = await guard.differences(await guard.survey(pool, self._assigned()))
-                found += [difference for difference in more if difference[:3] not in listed]
+                discrepancies += [difference for difference in more if difference[:3] not in seen_keys]
         if pools.silent:
-            found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not respond"))
-        return found
+            discrepancies.append(
+                Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not respond")
+            )
+        return discrepancies
 
     async def _publish_periodically(self) -> None:
         while True:
@@ -137,9 +142,11 @@ class Synchronizer:
 
     async def _publish(self, ttl_s: int) -> None:
         """Sends the current problems to the daemon. The mirror's backlog is normal, so it is not included."""
-        problems = [problem for found in self._problems.values() for problem in found]
+        problems = [problem for part_problems in self._problems.values() for problem in part_problems]
         problems += (Problem("unprotected", why) for why in self.advice)
-        problems += (Problem(each.kind, f"{each.address}: {each.detail}") for each in self._unknown_blocks)
+        problems += (
+            Problem(block.kind, f"{block.address}: {block.detail}") for block in self._unknown_blocks
+        )
         await publish(self._daemon, problems, ttl_s)
 
     async def _repeat(self, part: str, work: Callable[[], Awaitable[list[Problem]]]) -> None:
@@ -216,9 +223,9 @@ class Synchronizer:
         for guard in (guard for guard in self._guards if guard.source.pool in pools):
             name, started = guard.source.pool, time.monotonic()
             survey = await guard.survey(pools[name], self._assigned())
-            if taken := await guard.taken(survey):
-                first = f"{taken[0].address} is taken: {taken[0].detail}"
-                why = f"{len(taken)} of the addresses of pool {name} may be in use twice. {first}"
+            if conflicts := await guard.find_conflicts(survey):
+                first = f"{conflicts[0].address} is taken: {conflicts[0].detail}"
+                why = f"{len(conflicts)} of the addresses of pool {name} may be in use twice. {first}"
                 problems.append(Problem("taken", why))
             unknown_blocks += guard.unknown_blocks(survey)
             self._listing_s["guard"] += time.monotonic() - started
@@ -248,7 +255,7 @@ class Synchronizer:
         mirror = self.mirror
         started = time.monotonic()
         await mirror.read_cluster()  # first, so that the backlog is known while NetBox is down
-        self._listing_s["mirror"] = 0.0 if mirror.hold else time.monotonic() - started
+        self._listing_s["mirror"] = 0.0 if mirror.hold_reason else time.monotonic() - started
         await mirror.read_netbox()
         before = dict(mirror.written)
         await mirror.write()
@@ -256,8 +263,8 @@ class Synchronizer:
             counts = {name: count - before[name] for name, count in mirror.written.items()}
             self._log(Report.info("netbox-written", **counts))
         problems = [Problem("no-pool", why) for why in self._unknown_pools()]
-        if mirror.hold and mirror.backlog():
-            problems.append(Problem("held", f"no record is deleted, because {mirror.hold}"))
+        if mirror.hold_reason and mirror.backlog():
+            problems.append(Problem("held", f"no record is deleted, because {mirror.hold_reason}"))
         return [*problems, *summarise_blocked(mirror.blocked())]
 
     def _unknown_pools(self) -> list[str]:

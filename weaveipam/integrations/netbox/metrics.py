@@ -38,7 +38,7 @@ class _Metrics(Collector):
         yield written
 
 
-def serving(synchronizer: Synchronizer, host: str, port: int) -> AbstractAsyncContextManager[int]:
+def serve_metrics(synchronizer: Synchronizer, host: str, port: int) -> AbstractAsyncContextManager[int]:
     """
     Returns a context manager that serves `GET /metrics` and `GET /healthz`, and yields the port.
 

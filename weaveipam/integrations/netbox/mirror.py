@@ -38,7 +38,7 @@ from weaveipam.integrations.netbox.entries import (
     FIELDS,
     Discrepancy,
     RecordContent,
-    RecordPlace,
+    RecordLocation,
     read_entries,
 )
 from weaveipam.integrations.netbox.marks import Mark
@@ -55,21 +55,21 @@ class Mirror:
         self._daemon = daemon
         self._mark = Mark.of(cluster)
         self._block_mark = Mark.of(cluster, "block")
-        self._wanted: dict[RecordPlace, RecordContent] = {}
+        self._desired: dict[RecordLocation, RecordContent] = {}
         """The desired record at each location, according to the allocations."""
-        self._stored: dict[RecordPlace, dict[int, RecordContent]] = {}
+        self._stored: dict[RecordLocation, dict[int, RecordContent]] = {}
         """The cached records that have this cluster's mark, by location and then by record ID."""
         self._stored_until = 0.0
         """The monotonic time at which `_stored` must be reloaded from NetBox."""
-        self._blocked: dict[RecordPlace, Discrepancy] = {}
+        self._blocked: dict[RecordLocation, Discrepancy] = {}
         """The blocked locations, each with the reason. They are retried after the next full reload."""
         self._staging_problem = ""
         """The reason why records cannot be created inside populated ranges. It is cleared with `_blocked`."""
-        self._interrupted: set[RecordPlace] = set()
+        self._interrupted: set[RecordLocation] = set()
         """The locations that `write` has attempted since it last ran to completion."""
         self._ids: dict[tuple[str, str], int] = {}
         """The cached IDs of VRFs and tenants, by API path and name."""
-        self.hold = ""
+        self.hold_reason = ""
         """Why no records may be deleted at present, or empty if the list of allocations is complete."""
         self.unknown_pools: list[str] = []
         """The configured names of pools to mirror that do not exist."""
@@ -79,38 +79,40 @@ class Mirror:
     async def read_cluster(self) -> None:
         """Lists the allocations of all members, and puts deletions on hold if the list may be incomplete."""
         names = set(self._config.mirror)
-        present = names if "*" in names else names & {pool.name for pool in await self._daemon.pools()}
-        self.unknown_pools = sorted(names - present)
-        pools: list[str | None] = [None] if "*" in names else [*present]
-        wanted, silent = await read_entries(self._daemon, self._config, self._mark, pools)
+        existing = names if "*" in names else names & {pool.name for pool in await self._daemon.pools()}
+        self.unknown_pools = sorted(names - existing)
+        pools: list[str | None] = [None] if "*" in names else [*existing]
+        desired, silent = await read_entries(self._daemon, self._config, self._mark, pools)
         hold = f"{', '.join(silent)} did not respond" if silent else ""
         self._blocked = {
-            place: why for place, why in self._blocked.items() if wanted.get(place) == self._wanted.get(place)
+            location: why
+            for location, why in self._blocked.items()
+            if desired.get(location) == self._desired.get(location)
         }
-        self._wanted, self.hold = wanted, hold or "the owners of addresses are not known yet"
+        self._desired, self.hold_reason = desired, hold or "the owners of addresses are not known yet"
         if not hold:
             # A daemon that has just started may not know all members yet, and so does not query them. Their
             # addresses still count as unreachable, which shows that the list is incomplete.
             counts = await self._daemon.usage()
             if not any(count.unreachable for count in counts if names & {"*", count.name}):
-                self.hold = ""
+                self.hold_reason = ""
 
     async def read_netbox(self) -> None:
         """Reloads all of this cluster's records from NetBox, if the cached copy has expired."""
         if time.monotonic() < self._stored_until:
             return
-        stored: dict[RecordPlace, dict[int, RecordContent]] = {}
+        stored: dict[RecordLocation, dict[int, RecordContent]] = {}
         for path in FIELDS:
             for record in await self._netbox.records(path, self._mark.filters, self._mark.is_on):
-                place = RecordPlace.of_record(path, record)
-                stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
+                location = RecordLocation.of_record(path, record)
+                stored.setdefault(location, {})[record["id"]] = RecordContent.of_record(path, record)
         self._stored, self._blocked, self._ids = stored, {}, {}
         self._staging_problem = ""
         self._stored_until = time.monotonic() + self._config.verify_interval
 
-    def backlog(self) -> list[RecordPlace]:
+    def backlog(self) -> list[RecordLocation]:
         """Returns the locations whose records are out of date and are not blocked."""
-        return [place for place in self._differing() if place not in self._blocked]
+        return [location for location in self._differing() if location not in self._blocked]
 
     def blocked(self) -> list[Discrepancy]:
         """Returns the writes that NetBox rejected, or that conflict with a record that must be left alone."""
@@ -120,51 +122,56 @@ class Mirror:
         """Returns all discrepancies, after rereading their records from NetBox. Changes nothing there."""
         for batch in _batches(self._writable()):
             await self._reread(batch)
-        return [self._blocked.get(place) or self._difference(place) for place in sorted(self._differing())]
+        return [
+            self._blocked.get(location) or self._difference(location)
+            for location in sorted(self._differing())
+        ]
 
     async def write(self) -> None:
         """Writes the backlog to NetBox. Locations at which an earlier attempt was interrupted come last."""
         backlog = self._writable()
-        first = [place for place in backlog if place not in self._interrupted]
-        last = [place for place in backlog if place in self._interrupted]
+        first = [location for location in backlog if location not in self._interrupted]
+        last = [location for location in backlog if location in self._interrupted]
         for batch in (*_batches(first), *_batches(last)):
             self._interrupted.update(batch)
             # Reread the batch first, because bulk writes cannot be conditional, and the response to an
             # earlier write may have been lost.
             records = await self._reread(batch)
-            await self._write([place for place in batch if place not in self._blocked], records)
+            await self._write([location for location in batch if location not in self._blocked], records)
         self._interrupted.clear()
 
-    def _writable(self) -> list[RecordPlace]:
+    def _writable(self) -> list[RecordLocation]:
         """Returns the backlog, without the deletions while those are on hold."""
-        return [place for place in self.backlog() if place in self._wanted or not self.hold]
+        return [location for location in self.backlog() if location in self._desired or not self.hold_reason]
 
-    def _current_id(self, place: RecordPlace) -> int | None:
+    def _current_id(self, location: RecordLocation) -> int | None:
         """
         Returns the ID of the record that describes the address's current user, or None if there is none.
 
         All other records of this cluster at the location are stale.
         """
-        wanted, stored = self._wanted.get(place), self._stored.get(place, {})
-        return min((key for key in stored if wanted and stored[key].is_for_user_of(wanted)), default=None)
+        desired, stored = self._desired.get(location), self._stored.get(location, {})
+        return min((key for key in stored if desired and stored[key].has_same_user(desired)), default=None)
 
-    def _differing(self) -> Iterator[RecordPlace]:
-        for place, entry in self._wanted.items():
-            if list(self._stored.get(place, {}).values()) != [entry]:
-                yield place
-        yield from (place for place in self._stored if place not in self._wanted)
+    def _differing(self) -> Iterator[RecordLocation]:
+        for location, entry in self._desired.items():
+            if list(self._stored.get(location, {}).values()) != [entry]:
+                yield location
+        yield from (location for location in self._stored if location not in self._desired)
 
-    def _difference(self, place: RecordPlace) -> Discrepancy:
-        wanted, stored = self._wanted.get(place), list(self._stored.get(place, {}).values())
-        if wanted is None:
-            kind, detail = ("held", self.hold) if self.hold else ("stale", stored[0].description)
+    def _difference(self, location: RecordLocation) -> Discrepancy:
+        desired, stored = self._desired.get(location), list(self._stored.get(location, {}).values())
+        if desired is None:
+            kind, detail = (
+                ("held", self.hold_reason) if self.hold_reason else ("stale", stored[0].description)
+            )
         elif not stored:
-            kind, detail = "missing", wanted.description
+            kind, detail = "missing", desired.description
         else:
-            kind, detail = "changed", f"{' '.join(wanted)}; NetBox has {', '.join(map(' '.join, stored))}"
-        return Discrepancy(kind, place.address, place.vrf, detail)
+            kind, detail = "changed", f"{' '.join(desired)}; NetBox has {', '.join(map(' '.join, stored))}"
+        return Discrepancy(kind, location.address, location.vrf, detail)
 
-    async def _reread(self, batch: Sequence[RecordPlace]) -> dict[int, Record]:
+    async def _reread(self, batch: Sequence[RecordLocation]) -> dict[int, Record]:
         """
         Rereads the records at these locations, and returns them by ID.
 
@@ -173,63 +180,65 @@ class Mirror:
         path = batch[0].path
         records = await self._netbox.records(
             path,
-            {FIELDS[path]: [place.address for place in batch]},
-            lambda record: RecordPlace.of_record(path, record) in batch,
+            {FIELDS[path]: [location.address for location in batch]},
+            lambda record: RecordLocation.of_record(path, record) in batch,
         )
-        for place in batch:
-            self._stored.pop(place, None)
+        for location in batch:
+            self._stored.pop(location, None)
         self._cache(path, filter(self._mark.is_on, records))
         for record in records:
-            place = RecordPlace.of_record(path, record)
-            if place in self._wanted and place not in self._stored:
-                why = f"{self._wanted[place].description}; NetBox has another: {record['description']!r}"
-                self._blocked[place] = Discrepancy("taken", place.address, place.vrf, why)
+            location = RecordLocation.of_record(path, record)
+            if location in self._desired and location not in self._stored:
+                why = f"{self._desired[location].description}; NetBox has another: {record['description']!r}"
+                self._blocked[location] = Discrepancy("taken", location.address, location.vrf, why)
             elif (
                 self._mark.is_on(record)
                 and record.get("assigned_object_id")
-                and record["id"] != self._current_id(place)
+                and record["id"] != self._current_id(location)
             ):
                 why = f"{record['description']} is released, but an interface has it. Unassign it in NetBox"
-                self._blocked[place] = Discrepancy("assigned", place.address, place.vrf, why)
+                self._blocked[location] = Discrepancy("assigned", location.address, location.vrf, why)
         return {record["id"]: record for record in records}
 
     def _cache(self, path: str, records: Iterable[Record]) -> None:
         for record in records:
-            place = RecordPlace.of_record(path, record)
-            self._stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
+            location = RecordLocation.of_record(path, record)
+            self._stored.setdefault(location, {})[record["id"]] = RecordContent.of_record(path, record)
 
-    async def _write(self, batch: Sequence[RecordPlace], records: Mapping[int, Record]) -> None:
+    async def _write(self, batch: Sequence[RecordLocation], records: Mapping[int, Record]) -> None:
         """Deletes, updates and creates the records of one batch. `records` are its current records, by ID."""
-        requests: dict[str, list[tuple[RecordPlace, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
-        for place in batch:
-            wanted, stored = self._wanted.get(place), self._stored.get(place, {})
-            current = self._current_id(place)
-            requests["DELETE"] += [(place, {"id": record_id}) for record_id in stored if record_id != current]
-            if wanted is not None:
-                fields = {FIELDS[place.path]: wanted.cidr, "description": wanted.description}
+        requests: dict[str, list[tuple[RecordLocation, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
+        for location in batch:
+            desired, stored = self._desired.get(location), self._stored.get(location, {})
+            current = self._current_id(location)
+            requests["DELETE"] += [
+                (location, {"id": record_id}) for record_id in stored if record_id != current
+            ]
+            if desired is not None:
+                fields = {FIELDS[location.path]: desired.cidr, "description": desired.description}
                 if current is None:
-                    requests["POST"].append((place, fields))
-                elif stored[current] != wanted:
+                    requests["POST"].append((location, fields))
+                elif stored[current] != desired:
                     missing = missing_fields_update(
-                        records[current], self._extra_fields(place.path).get("custom_fields", {})
+                        records[current], self._extra_fields(location.path).get("custom_fields", {})
                     )
-                    requests["PATCH"].append((place, {"id": current, **fields, **missing}))
+                    requests["PATCH"].append((location, {"id": current, **fields, **missing}))
         for method, items in requests.items():
             if allowed := [item for item in items if item[0] not in self._blocked]:
                 await (self._create(allowed) if method == "POST" else self._send(method, allowed))
-        refused = [self._blocked[place] for place in batch if place in self._blocked]
+        refused = [self._blocked[location] for location in batch if location in self._blocked]
         # If a whole batch was rejected, the next one will probably fail too, so end the round. Records that
         # could not be staged (`unrecorded`) do not count, because staging is not attempted again until the
         # next reload.
         if sum(difference.kind != "unrecorded" for difference in refused) == BATCH:
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
 
-    async def _create(self, items: Sequence[tuple[RecordPlace, Record]]) -> None:
+    async def _create(self, items: Sequence[tuple[RecordLocation, Record]]) -> None:
         """Creates records, through staging addresses for those that lie inside a populated range."""
         path, vrf, _ = items[0][0]
         populated: set[str] = set()
         if path == ADDRESSES:
-            addresses = [place.address for place, _ in items]
+            addresses = [location.address for location, _ in items]
             populated = await find_populated(self._netbox, self._block_mark, vrf, addresses)
         if direct := [item for item in items if item[0].address not in populated]:
             await self._send("POST", direct)
@@ -246,7 +255,7 @@ class Mirror:
             raise
 
     async def _send(
-        self, method: str, items: Sequence[tuple[RecordPlace, Record]], *, staged: bool = False
+        self, method: str, items: Sequence[tuple[RecordLocation, Record]], *, staged: bool = False
     ) -> None:
         """Sends a bulk write. It is atomic, so a rejected one is bisected to isolate the bad records."""
         path, vrf, _ = items[0][0]
@@ -276,16 +285,16 @@ class Mirror:
         self._cache(path, records)
         if method != "DELETE":
             return
-        for place, fields in items:
-            del self._stored[place][fields["id"]]
-            if not self._stored[place]:
-                del self._stored[place]
+        for location, fields in items:
+            del self._stored[location][fields["id"]]
+            if not self._stored[location]:
+                del self._stored[location]
 
     def _block(
-        self, items: Sequence[tuple[RecordPlace, Record]], error: RejectedError, kind: str = "refused"
+        self, items: Sequence[tuple[RecordLocation, Record]], error: RejectedError, kind: str = "refused"
     ) -> None:
-        for place, _ in items:
-            self._blocked[place] = Discrepancy(kind, place.address, place.vrf, str(error))
+        for location, _ in items:
+            self._blocked[location] = Discrepancy(kind, location.address, location.vrf, str(error))
 
     def _extra_fields(self, kind: str) -> Mapping[str, Any]:
         return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields
@@ -301,11 +310,11 @@ class Mirror:
         return fields
 
 
-def _batches(places: Iterable[RecordPlace]) -> Iterator[list[RecordPlace]]:
+def _batches(locations: Iterable[RecordLocation]) -> Iterator[list[RecordLocation]]:
     """Groups locations by kind and VRF, and yields them in batches of up to `BATCH`."""
-    groups: dict[tuple[str, str], list[RecordPlace]] = {}
-    for place in places:
-        groups.setdefault((place.path, place.vrf), []).append(place)
+    groups: dict[tuple[str, str], list[RecordLocation]] = {}
+    for location in locations:
+        groups.setdefault((location.path, location.vrf), []).append(location)
     for group in groups.values():
         for start in range(0, len(group), BATCH):
             yield group[start : start + BATCH]

@@ -22,9 +22,9 @@ def summarise_blocked(blocked: Iterable[Discrepancy]) -> Iterator[Problem]:
     by_kind: dict[str, list[Discrepancy]] = {}
     for difference in blocked:
         by_kind.setdefault(difference.kind, []).append(difference)
-    for kind, found in by_kind.items():
-        first = f"{found[0].address} is {kind}: {found[0].detail}"
-        yield Problem(kind, f"cannot write {len(found)} of the records. {first}")
+    for kind, differences in by_kind.items():
+        first = f"{differences[0].address} is {kind}: {differences[0].detail}"
+        yield Problem(kind, f"cannot write {len(differences)} of the records. {first}")
 
 
 async def publish(daemon: InternalClient, problems: Iterable[Problem], ttl_s: int) -> None:

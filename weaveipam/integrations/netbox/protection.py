@@ -45,29 +45,29 @@ populated.
 """
 
 
-def is_open(ip_range: Record) -> bool:
+def is_unpopulated(ip_range: Record) -> bool:
     """Returns whether NetBox offers an IP range's addresses, because it is not marked as populated."""
     return ip_range.get("mark_populated") is False
 
 
-def noted_hidden(ip_range: Record, family: Family) -> list[Range]:
+def read_saved_hidden(ip_range: Record, family: Family) -> list[Range]:
     """Returns the hidden addresses that were saved in a range's comments when it became populated."""
-    found: list[Range] = []
+    ranges: list[Range] = []
     for line in re.findall(f"{_HIDDEN_NOTE}(.*)", ip_range["comments"]):
         for text in line.split():
             with suppress(ValueError):  # users can edit comments
-                found += ranges_in([text], family)
-    return found
+                ranges += ranges_in([text], family)
+    return ranges
 
 
-class Exposure(NamedTuple):
+class Unprotected(NamedTuple):
     """The parts of a pool's blocks that NetBox would offer to other clients."""
 
     gateways: Sequence[Range] = ()
     """The gateways that have no record, and are not inside a populated range."""
     uncovered: Sequence[Range] = ()
     """The parts of the blocks that no IP range covers."""
-    open_ranges: Sequence[Record] = ()
+    unpopulated_ranges: Sequence[Record] = ()
     """This cluster's IP ranges that are not marked as populated."""
 
 
@@ -85,7 +85,7 @@ class Protection:
         """
         For each rejected record, the monotonic time of the next attempt and the advice to show until then.
         """
-        self._unseen: set[Range] = set()
+        self._unlisted_gateways: set[Range] = set()
         """
         The gateways whose record was created, but has not appeared in a listing yet.
 
@@ -93,13 +93,13 @@ class Protection:
         duplicates would get one more in every round.
         """
 
-    def find_exposure(
+    def find_unprotected(
         self,
         blocks: Sequence[Range],
         gateways: Sequence[Range],
         addresses: Sequence[Range],
         ranges: Sequence[Record],
-    ) -> Exposure:
+    ) -> Unprotected:
         """
         Compares blocks and their gateways with the records that were just read from their VRF.
 
@@ -109,28 +109,30 @@ class Protection:
             addresses: The addresses that have a record, sorted and disjoint.
             ranges: All IP ranges of the source's family, including those of other clients.
         """
-        self._unseen = {gateway for gateway in self._unseen if not meeting(addresses, gateway)}
-        populated = self._addresses_of(record for record in ranges if not is_open(record))
+        self._unlisted_gateways = {
+            gateway for gateway in self._unlisted_gateways if not meeting(addresses, gateway)
+        }
+        populated = self._addresses_of(record for record in ranges if not is_unpopulated(record))
         unrecorded = subtract(gateways, union([*addresses, *populated]))
         # Only the beginning of a very large block fits into an IP range.
         heads = [Range(block.start, min(block.stop, block.start + RANGE_SIZE_MAX)) for block in blocks]
         covered = self._addresses_of(ranges)  # NetBox rejects ranges that overlap
-        return Exposure(
+        return Unprotected(
             gateways=[
                 Range(address, address + 1)
                 for piece in unrecorded
                 for address in range(piece.start, piece.stop)
             ],
             uncovered=[piece for head in heads for piece in subtract([head], covered)],
-            open_ranges=[
+            unpopulated_ranges=[
                 record
                 for record in ranges
-                if self._mark.is_on(record) and is_open(record)
+                if self._mark.is_on(record) and is_unpopulated(record)
                 if any(block.meet(self._extent(record)) for block in blocks)
             ],
         )
 
-    async def protect(self, vrf: str, exposure: Exposure, hidden: Sequence[Range] = ()) -> list[str]:
+    async def protect(self, vrf: str, unprotected: Unprotected, hidden: Sequence[Range] = ()) -> list[str]:
         """
         Writes the missing records, and returns a message with a remedy for each one that NetBox rejects.
 
@@ -140,12 +142,12 @@ class Protection:
         # Gateways come first, because NetBox does not create addresses inside a populated range.
         work: dict[tuple[str, Range], Callable[[], Awaitable[None]]] = {
             (ADDRESSES, gateway): partial(self._create_gateway, vrf, gateway)
-            for gateway in exposure.gateways
-            if gateway not in self._unseen
+            for gateway in unprotected.gateways
+            if gateway not in self._unlisted_gateways
         }
-        for piece in exposure.uncovered:
+        for piece in unprotected.uncovered:
             work[RANGES, piece] = partial(self._create_range, vrf, piece, hidden)
-        for record in exposure.open_ranges:
+        for record in unprotected.unpopulated_ranges:
             work[RANGES, self._extent(record)] = partial(self._mark_populated, record, hidden)
         now = time.monotonic()
         self._rejected = {key: value for key, value in self._rejected.items() if now < value[0]}
@@ -175,7 +177,7 @@ class Protection:
         if custom_fields := self._config.address_fields.get("custom_fields"):
             body["custom_fields"] = custom_fields
         await self._netbox.request("POST", ADDRESSES, body=body)
-        self._unseen.add(gateway)
+        self._unlisted_gateways.add(gateway)
 
     async def _create_range(self, vrf: str, piece: Range, hidden: Sequence[Range]) -> None:
         body = await self._new_record_fields(vrf, f"pool {self._source.pool}")

@@ -105,7 +105,7 @@ class ReservedAddresses(ExternalIpam):
         self._mark = Mark.of(cluster, "service")
         self._lock = asyncio.Lock()
 
-    async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
+    async def allocate(self, request: AddressRequest) -> Sequence[str]:
         """
         Allocates the requested addresses, and returns them in request order.
 
@@ -113,22 +113,24 @@ class ReservedAddresses(ExternalIpam):
         others that this call has allocated are released again. They stay allocated to the Service if NetBox
         is unavailable, or if that release fails too.
         """
-        choices: Sequence[str | Family] = [_normalize(text) for text in wanted.addresses] or wanted.families
+        choices: Sequence[str | Family] = [_normalize(text) for text in request.addresses] or request.families
         async with self._lock:
-            held = [
-                _host(record) for record in await self._records_of(wanted.service) if self._is_in_vrf(record)
+            existing = [
+                _address_of(record)
+                for record in await self._records_of(request.service)
+                if self._is_in_vrf(record)
             ]
             allocated: list[str] = []
             try:
                 for choice in dict.fromkeys(choices):
-                    kept = next((host for host in held if choice in {host, _family(host)}), None)
-                    allocated.append(kept or await self._take(choice, wanted))
+                    reused = next((ip for ip in existing if choice in {ip, _family(ip)}), None)
+                    allocated.append(reused or await self._activate(choice, request))
             except ManagerUnavailableError:
                 raise  # a retry finds and reuses the addresses that were allocated
             except ManagerError:
-                for host in set(allocated) - set(held):
+                for ip in set(allocated) - set(existing):
                     with contextlib.suppress(ManagerError):  # on failure, `holders` still lists the address
-                        await self._release(wanted.service, host, unmarked=False)
+                        await self._release(request.service, ip, unmarked=False)
                 raise
             return allocated
 
@@ -144,62 +146,63 @@ class ReservedAddresses(ExternalIpam):
                 await self._release(service, _normalize(address), unmarked=True)
                 return
             for record in await self._records_of(service):
-                await self._release(service, _host(record), unmarked=False)
+                await self._release(service, _address_of(record), unmarked=False)
 
     async def usage(self) -> Usage:
         """Returns the tenant's utilization, counting active addresses as used and reserved ones as free."""
-        hosts = self._by_host(await self._records({}, "reserved", "active"))
+        by_address = self._by_address(await self._records({}, "reserved", "active"))
         used = Counter(
-            _family(host) for host, duplicates in hosts.items() if "active" in map(_status, duplicates)
+            _family(ip) for ip, duplicates in by_address.items() if "active" in map(_status, duplicates)
         )
-        sizes = Counter(map(_family, hosts))
+        sizes = Counter(map(_family, by_address))
         return Usage(used=dict(used), sizes=dict(sizes), ranges=(f"NetBox {self._name}",))
 
     async def holders(self) -> Mapping[str, Sequence[str]]:
         """Returns the active addresses that have this cluster's mark, by Service."""
-        found: dict[str, list[str]] = {}
+        by_service: dict[str, list[str]] = {}
         for record in await self._records(self._mark.filters, "active"):
             for service in self._note(record).services:
-                found.setdefault(service, []).append(_host(record))
-        return found
+                by_service.setdefault(service, []).append(_address_of(record))
+        return by_service
 
     async def close(self) -> None:
         """Closes all connections."""
         await self._netbox.aclose()
 
-    async def _take(self, choice: str | Family, wanted: AddressRequest) -> str:
+    async def _activate(self, choice: str | Family, request: AddressRequest) -> str:
         """Activates a specific address, or the lowest free address of a family, and returns it."""
         for _ in range(ATTEMPTS):
-            for record in await self._candidates(choice, wanted):
+            for record in await self._candidates(choice, request):
                 note = self._note(record)
                 if not note.services:
-                    note = _Note((), wanted.sharing_key, self._original_description(record))
-                if await self._write(record, replace(note, services=[*note.services, wanted.service])):
-                    return _host(record)
+                    note = _Note((), request.sharing_key, self._original_description(record))
+                if await self._write(record, replace(note, services=[*note.services, request.service])):
+                    return _address_of(record)
         raise self._contention_error()
 
-    async def _candidates(self, choice: str | Family, wanted: AddressRequest) -> list[Record]:
+    async def _candidates(self, choice: str | Family, request: AddressRequest) -> list[Record]:
         """Returns the records that a Service may take, lowest first, or raises ManagerError if none exist."""
         if isinstance(choice, Family):
-            hosts = self._by_host(await self._records({"family": int(choice)}, "reserved", "active"))
+            by_address = self._by_address(await self._records({"family": int(choice)}, "reserved", "active"))
             free = [
                 duplicates[0]
-                for host, duplicates in hosts.items()
-                if _family(host) is choice and all(map(_is_free, duplicates))
+                for ip, duplicates in by_address.items()
+                if _family(ip) is choice and all(map(_is_free, duplicates))
             ]
             if not free:
                 raise FullError(
                     f"{self._name} has no reserved IPv{int(choice)} address in NetBox. "
-                    f"Add addresses with this tenant and the status reserved{self._vrf_hint(hosts.values())}"
+                    "Add addresses with this tenant and the status reserved"
+                    f"{self._vrf_hint(by_address.values())}"
                 )
-            return sorted(free, key=lambda record: int(ip_address(_host(record))))
-        duplicates = self._by_host(await self._records_at(choice)).get(choice)
+            return sorted(free, key=lambda record: int(ip_address(_address_of(record))))
+        duplicates = self._by_address(await self._records_at(choice)).get(choice)
         if not duplicates:
             raise ManagerError(
                 f"{choice} is not a reserved address of {self._name} in NetBox. Add it, or use another"
             )
         used = [record for record in duplicates if not _is_free(record)]
-        key = wanted.sharing_key
+        key = request.sharing_key
         if others := [record for record in used if not key or self._note(record).sharing_key != key]:
             users = ", ".join(self._note(others[0]).services)
             raise ManagerError(
@@ -211,30 +214,31 @@ class ReservedAddresses(ExternalIpam):
     def _is_in_vrf(self, record: Record) -> bool:
         return self._vrf in {None, vrf_of(record)}
 
-    def _by_host(self, records: Iterable[Record]) -> dict[str, list[Record]]:
+    def _by_address(self, records: Iterable[Record]) -> dict[str, list[Record]]:
         """Groups records by address, keeping their order, and omits those outside the configured VRF."""
-        hosts: dict[str, list[Record]] = {}
+        by_address: dict[str, list[Record]] = {}
         for record in filter(self._is_in_vrf, records):
-            hosts.setdefault(_host(record), []).append(record)
-        return hosts
+            by_address.setdefault(_address_of(record), []).append(record)
+        return by_address
 
     @staticmethod
-    def _vrf_hint(hosts: Iterable[Sequence[Record]]) -> str:
+    def _vrf_hint(groups: Iterable[Sequence[Record]]) -> str:
         """Returns a hint for an error message if an address is free in one VRF, but in use in another."""
-        for duplicates in hosts:
+        for duplicates in groups:
             used = {vrf_of(record) for record in duplicates if not _is_free(record)}
             if used and any(vrf_of(record) not in used for record in duplicates):
-                return f". {_host(duplicates[0])} is in several VRFs: if these are separate networks, set vrf"
+                ip = _address_of(duplicates[0])
+                return f". {ip} is in several VRFs: if these are separate networks, set vrf"
         return ""
 
-    async def _release(self, service: str, host: str, *, unmarked: bool) -> None:
+    async def _release(self, service: str, ip: str, *, unmarked: bool) -> None:
         """
         Removes a Service from an address, and frees the address if no other Service uses it.
 
         With `unmarked`, an address without any cluster's mark is freed too, as PureLB may have allocated it.
         """
         for _ in range(ATTEMPTS):
-            active = [record for record in await self._records_at(host) if _status(record) == "active"]
+            active = [record for record in await self._records_at(ip) if _status(record) == "active"]
             in_vrf = list(filter(self._is_in_vrf, active))
             # Search all VRFs, because the `vrf` setting may have changed since the Service got the address.
             if own := [record for record in active if service in self._note(record).services]:
@@ -288,9 +292,9 @@ class ReservedAddresses(ExternalIpam):
         records = await self._records(self._mark.filters, "active")
         return [record for record in records if service in self._note(record).services]
 
-    async def _records_at(self, host: str) -> list[Record]:
-        records = await self._records({"address": host}, "reserved", "active")
-        return [record for record in records if _host(record) == host]
+    async def _records_at(self, ip: str) -> list[Record]:
+        records = await self._records({"address": ip}, "reserved", "active")
+        return [record for record in records if _address_of(record) == ip]
 
     async def _records(self, filters: Filters, *statuses: str) -> list[Record]:
         def keep(record: Record) -> bool:
@@ -310,9 +314,9 @@ class ReservedAddresses(ExternalIpam):
 
 
 def _parse_note(record: Record) -> _Note:
-    found = _NOTE.search(record["comments"])
+    match = _NOTE.search(record["comments"])
     try:
-        return _Note(**json.loads(found[1])) if found else _Note()
+        return _Note(**json.loads(match[1])) if match else _Note()
     except (ValueError, TypeError):  # a user has edited the note
         return _Note()
 
@@ -330,12 +334,12 @@ def _status(record: Record) -> str:
     return str(record["status"]["value"])
 
 
-def _host(record: Record) -> str:
+def _address_of(record: Record) -> str:
     return str(ip_interface(record["address"]).ip)
 
 
-def _family(host: str) -> Family:
-    return Family.V6 if ":" in host else Family.V4
+def _family(ip: str) -> Family:
+    return Family.V6 if ":" in ip else Family.V4
 
 
 def _normalize(text: str) -> str:

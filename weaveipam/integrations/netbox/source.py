@@ -41,7 +41,7 @@ from weaveipam.integrations.netbox.client import (
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.hidden import find_hidden
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
-from weaveipam.integrations.netbox.protection import Protection, is_open, noted_hidden
+from weaveipam.integrations.netbox.protection import Protection, is_unpopulated, read_saved_hidden
 
 CONSENSUS_WAIT_S = 15.0
 """Seconds to wait for the cluster to reach consensus on a pool change."""
@@ -93,13 +93,13 @@ class BlockSupplier:
         self._mirror_mark = Mark.of(cluster)
         self.protection = Protection(source, config, netbox, self._mark)
         self._description = self._mark.describe(f"pool {source.pool}")
-        self._settled: list[str] | None = None
+        self._verified_ranges: list[str] | None = None
         """
         The pool's ranges when a check last found no missing block, or None if a check is needed.
 
-        The check is skipped while the ranges stay the same, until the monotonic time `_settled_until`.
+        The check is skipped while the ranges stay the same, until the monotonic time `_verified_until`.
         """
-        self._settled_until = 0.0
+        self._verified_until = 0.0
         self._unconfirmed_block: Record | None = None
         """The most recently taken block, until a listing confirms that the token can view it."""
 
@@ -116,15 +116,20 @@ class BlockSupplier:
         """
         pool = pools.by_name.get(self.source.pool)
         is_low = self._is_low(pools)
-        if pool and not is_low and pool["ranges"] == self._settled and time.monotonic() < self._settled_until:
+        if (
+            pool
+            and not is_low
+            and pool["ranges"] == self._verified_ranges
+            and time.monotonic() < self._verified_until
+        ):
             return None
-        self._settled = None
+        self._verified_ranges = None
         if pool and (why := blocks.why_cannot_grow(self.source, pool)):
             raise ManagerError(why)
         entries = await self._missing_entries(await self._list_blocks(pools), pools, protect=True)
         if not entries and not is_low:
-            self._settled = pool["ranges"] if pool else None
-            self._settled_until = time.monotonic() + self._config.verify_interval
+            self._verified_ranges = pool["ranges"] if pool else None
+            self._verified_until = time.monotonic() + self._config.verify_interval
             return None
         entries = entries or await self._missing_entries([await self._take_block(pools)], pools, protect=True)
         if entries:
@@ -136,16 +141,16 @@ class BlockSupplier:
         name, vrf = self.source.pool, self._vrf(pools)
         await self._find_parent(vrf)
         block_records = await self._list_blocks(pools)
-        found = [
+        discrepancies = [
             Discrepancy("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
             for entry in await self._missing_entries(block_records, pools, protect=False)
         ]
         pool = pools.by_name.get(name)
-        if not found and self._is_low(pools):
+        if not discrepancies and self._is_low(pools):
             why = f"pool {name} needs a block of /{self.source.block}"
             why = (pool and blocks.why_cannot_grow(self.source, pool)) or why
-            found.append(Discrepancy("low", str(self.source.prefix), vrf, why))
-        return found
+            discrepancies.append(Discrepancy("low", str(self.source.prefix), vrf, why))
+        return discrepancies
 
     def is_block(self, prefix: Record) -> bool:
         """Returns whether a prefix record in the pool's VRF is one of this source's blocks."""
@@ -188,8 +193,10 @@ class BlockSupplier:
         texts = (
             text for pool in pools.by_name.values() if pool["network"] == network for text in pool["ranges"]
         )
-        present = blocks.ranges_in(texts, self._family)
-        return [(block, pieces) for block in block_records if (pieces := subtract((_range(block),), present))]
+        pool_ranges = blocks.ranges_in(texts, self._family)
+        return [
+            (block, pieces) for block in block_records if (pieces := subtract((_range(block),), pool_ranges))
+        ]
 
     async def _missing_entries(
         self, block_records: list[Record], pools: PoolSnapshot, *, protect: bool
@@ -221,8 +228,10 @@ class BlockSupplier:
         """Protects a block. If NetBox rejects a record, the block is still used, and the guard reports it."""
         extent = _range(block)
         gateways = [gateway for gateway in self._gateways(block) if extent.covers(gateway)]
-        exposure = self.protection.find_exposure([extent], gateways, contents.addresses, contents.ranges)
-        await self.protection.protect(vrf, exposure, contents.hidden)
+        unprotected = self.protection.find_unprotected(
+            [extent], gateways, contents.addresses, contents.ranges
+        )
+        await self.protection.protect(vrf, unprotected, contents.hidden)
         await self.protection.wait_for_writers()
 
     def _gateways(self, block: Record) -> tuple[Range, ...]:
@@ -242,10 +251,13 @@ class BlockSupplier:
         ranges = await self._netbox.records(RANGES, {"family": int(self._family)}, is_in_vrf)
         own_ranges = list(filter(self._mark.is_on, ranges))
         others = [record for record in ranges if not self._mark.is_on(record)]
-        populated = [record for record in own_ranges if not is_open(record)]
+        populated = [record for record in own_ranges if not is_unpopulated(record)]
         detected = await self._detect_hidden(block, vrf, extent_of([*addresses, *others, *populated]))
         hidden = union(
-            [*detected, *(piece for record in own_ranges for piece in noted_hidden(record, self._family))]
+            [
+                *detected,
+                *(piece for record in own_ranges for piece in read_saved_hidden(record, self._family)),
+            ]
         )
         # Addresses are foreign too, except for the mirror's copies of our allocations, and our gateway
         # record.
@@ -277,15 +289,15 @@ class BlockSupplier:
 
     async def _find_parent(self, vrf: str) -> Record:
         prefix = self.source.prefix
-        found = await self._netbox.records(
+        records = await self._netbox.records(
             PREFIXES,
             {"prefix": str(prefix)},
             lambda record: ip_network(record["prefix"]) == prefix and vrf_of(record) == vrf,
         )
-        if not found:
+        if not records:
             table = f"VRF {vrf!r}" if vrf else "the global table"
             raise ManagerError(f"NetBox has no prefix {prefix} in {table}. Create it, or correct vrfs")
-        return found[0]
+        return records[0]
 
     async def _take_block(self, pools: PoolSnapshot) -> Record:
         """Creates a marked block in the source's prefix, and returns its record."""

@@ -37,12 +37,12 @@ async def find_populated(netbox: NetBox, mark: Mark, vrf: str, addresses: Sequen
             RANGES, mark.filters, lambda record: mark.is_on(record) and vrf_of(record) == vrf
         )
     ranges = [parse_range(addresses_of(record)) for record in records if record.get("mark_populated")]
-    found = set()
+    inside = set()
     for text in addresses:
         family, address = parse_range(text)
         if any(family is other and extent.covers(address) for other, extent in ranges):
-            found.add(text)
-    return found
+            inside.add(text)
+    return inside
 
 
 async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record]:

@@ -93,7 +93,7 @@ class Facts:
 
     own: Address | None
     """This node's underlay address, or None if it is not known."""
-    has_own: bool = True
+    has_own_address: bool = True
     """Whether a device of this host has the address `own`."""
     port: int
     """The UDP port of the tunnel."""
@@ -104,13 +104,13 @@ class Facts:
     prefixes: Sequence[Prefix]
     paths: Sequence[PathToAddress]
     """The paths to a sample of addresses from across the pools."""
-    borrows: bool = False
+    uses_borrowed_addresses: bool = False
     """Whether local pods use IPv4 addresses that other nodes own."""
-    not_forwarding: Collection[str] = ()
+    non_forwarding_devices: Collection[str] = ()
     """The devices on these paths that have IPv4 forwarding disabled, although the host has it enabled."""
     strict: Collection[str] = ()
     """The devices on these paths that have a strict reverse path filter."""
-    strict_for_services: Collection[str] = ()
+    strict_service_devices: Collection[str] = ()
     """The devices that have Service addresses and a strict reverse path filter, but not the default route."""
     ipvs_answers_arp: bool = False
     """
@@ -118,7 +118,7 @@ class Facts:
 
     The device has the address on every node, so the node would respond even if it were not elected.
     """
-    filtered: int = 0
+    rp_filter_drops: int = 0
     """The number of packets that reverse path filters have dropped since the host booted."""
     connections: int = 0
     """The number of entries in the conntrack table."""
@@ -222,7 +222,7 @@ def _gossip_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 
 def _check_forwarding(facts: Facts) -> Iterator[Report]:
-    for device in sorted(facts.not_forwarding):
+    for device in sorted(facts.non_forwarding_devices):
         why = (
             f"the kernel does not forward packets from the device {device}. Turn it on, also in "
             "/etc/sysctl.d or in the network's configuration: "
@@ -241,7 +241,7 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
     devices = {
         path.to_address.device.name for path in facts.paths if path.node and path.to_address.device.name
     }
-    if facts.borrows and len(devices) > 1 and facts.strict:
+    if facts.uses_borrowed_addresses and len(devices) > 1 and facts.strict:
         why = (
             "pods here have addresses that other nodes own, so their packets take asymmetric paths, and the "
             f"strict reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, "
@@ -253,9 +253,9 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
 def _check_routed_clients(facts: Facts) -> Iterator[Report]:
     """Reports strict reverse path filters that drop packets from Service clients behind a router."""
     # If the filters have dropped nothing, all clients may be on the local segment.
-    if not facts.filtered:
+    if not facts.rp_filter_drops:
         return
-    for device in sorted(facts.strict_for_services):
+    for device in sorted(facts.strict_service_devices):
         why = (
             f"Services have addresses on {device}, but the default route uses another device. So the strict "
             "reverse path filter drops the packets of clients behind a router. Loosen it on all nodes with "
@@ -352,7 +352,7 @@ def _check_mtu(facts: Facts) -> Iterator[Report]:
 
 def _check_nat(facts: Facts) -> Iterator[Report]:
     sources = [path.to_node.source for path in facts.paths if path.is_tunnelled and path.to_node.source]
-    if not facts.has_own and sources:
+    if not facts.has_own_address and sources:
         why = (
             f"the tunnel sends from {facts.own}, which is not an address of this host. If the node is "
             f"behind NAT, forward UDP port {facts.port} to it, and run weaveipam routes with --node-address "

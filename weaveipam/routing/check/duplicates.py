@@ -18,7 +18,7 @@ from pyroute2.netlink.rtnl import RTM_GETLINK
 from weaveipam.routing.check.diagnosis import Duplicate
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink, Request, attributes
-from weaveipam.routing.services.addresses import read_all
+from weaveipam.routing.services.addresses import read_host_addresses
 from weaveipam.routing.services.probe_sockets import ProbeSockets
 from weaveipam.routing.underlay import read_link
 
@@ -37,18 +37,18 @@ def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
     Raises:
         OSError: a netlink request fails.
     """
-    found: set[Duplicate] = set()
+    duplicates: set[Duplicate] = set()
     with Netlink() as netlink:
-        for interface, device in read_all(netlink).own:
+        for interface, device in read_host_addresses(netlink).own:
             if isinstance(interface.ip, IPv4Address) and interface.ip in nodes:
                 link = read_link(netlink, device)
                 if link is not None and link.is_segment:
                     with suppress(OSError):
-                        found |= _probe(interface.ip, socket.if_indextoname(device))
+                        duplicates |= _probe(interface.ip, socket.if_indextoname(device))
         # Ignore this host's own replies, which occur if it has a second device on the segment.
-        links = netlink.read(Request(RTM_GETLINK, {})) if found else ()
-        own = {attributes(entry, _LINK_BYTES).get(_HARDWARE, b"").hex(":") for entry in links}
-    return sorted(duplicate for duplicate in found if duplicate.hardware not in own)
+        links = netlink.read(Request(RTM_GETLINK, {})) if duplicates else ()
+        own_macs = {attributes(entry, _LINK_BYTES).get(_HARDWARE, b"").hex(":") for entry in links}
+    return sorted(duplicate for duplicate in duplicates if duplicate.hardware not in own_macs)
 
 
 def _probe(address: Address, device: str) -> set[Duplicate]:

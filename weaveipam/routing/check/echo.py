@@ -109,11 +109,11 @@ def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
 def _receive_replies(sockets: Mapping[Address, socket.socket], token: bytes, wait_s: float) -> Sequence[int]:
     """Waits up to `wait_s` seconds, and returns the sequence numbers of the replies with our token."""
     ready = select.select(list(sockets.values()), [], [], wait_s)[0]
-    found = []
+    sequences = []
     for source, raw in sockets.items():
         if raw in ready:
             with suppress(OSError):
                 reply = ECHO_FORMATS[source.version].reply_in(raw.recv(_PACKET_BYTES_MAX))
                 if reply is not None and reply[1].startswith(token):
-                    found.append(reply[0])
-    return found
+                    sequences.append(reply[0])
+    return sequences

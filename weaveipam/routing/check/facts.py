@@ -22,10 +22,10 @@ from weaveipam.routing.check.verdicts import Device, Packet
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, in_use
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import FAMILIES, Netlink, Request
-from weaveipam.routing.services.addresses import HostAddresses, read_all
+from weaveipam.routing.services.addresses import HostAddresses, read_host_addresses
 from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE
 from weaveipam.routing.underlay import read_link
-from weaveipam.routing.uplinks import hops
+from weaveipam.routing.uplinks import next_hops
 
 PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
@@ -60,31 +60,35 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
     Raises:
         OSError: a netlink request fails.
     """
-    own = config.node_address or view.nodes.get(view.name)
+    own_address = config.node_address or view.nodes.get(view.name)
     with Netlink() as netlink:
-        has_own = own is None or look_up(netlink, own).is_local
-        source = own if has_own else None
+        has_own_address = own_address is None or look_up(netlink, own_address).is_local
+        source = own_address if has_own_address else None
         paths = [path for family in Family for path in _sample_paths(netlink, view, prefixes, family, source)]
         peers = _peer_routes(netlink, view)
-        addresses = read_all(netlink)
-        strict_for_services = _strict_for_services(netlink, addresses)
+        addresses = read_host_addresses(netlink)
+        strict_service_devices = _strict_for_services(netlink, addresses)
     remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
     devices = {path.to_address.device.name for path in remote} - {""}
     forwards = _sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
     return Facts(
-        own=own,
-        has_own=has_own,
+        own=own_address,
+        has_own_address=has_own_address,
         port=config.port,
         mtu=mtu,
         protocol=config.protocol,
         prefixes=prefixes,
         paths=paths,
-        borrows=any(piece.member == view.name and piece.family is Family.V4 for piece in view.lent),
-        not_forwarding=[name for name in devices if forwards and _sysctl(f"conf/{name}/forwarding") == 0],
+        uses_borrowed_addresses=any(
+            piece.member == view.name and piece.family is Family.V4 for piece in view.lent
+        ),
+        non_forwarding_devices=[
+            name for name in devices if forwards and _sysctl(f"conf/{name}/forwarding") == 0
+        ],
         strict=[name for name in devices if _is_strict(name)],
-        strict_for_services=strict_for_services,
+        strict_service_devices=strict_service_devices,
         ipvs_answers_arp=_ipvs_answers_arp(addresses, config.service_device),
-        filtered=_count_filtered(),
+        rp_filter_drops=_count_filtered(),
         connections=_sysctl("nf_conntrack_count", "netfilter") or 0,
         connections_max=_sysctl("nf_conntrack_max", "netfilter") or 0,
         nodes=set(filter(None, view.nodes.values())),
@@ -99,9 +103,9 @@ def _peer_routes(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
     The routes are looked up from the daemon's advertised address, unless the host does not have that address
     because it is behind NAT.
     """
-    own = view.nodes.get(view.name)
-    source = own if own is not None and look_up(netlink, own).is_local else None
-    others = [node for node in view.nodes.values() if node is not None and node != own]
+    own_address = view.nodes.get(view.name)
+    source = own_address if own_address is not None and look_up(netlink, own_address).is_local else None
+    others = [node for node in view.nodes.values() if node is not None and node != own_address]
     # Take evenly spaced nodes from the list.
     sample = others[:: len(others) // NODES_MAX or 1][:NODES_MAX]
     paths = {node: look_up(netlink, node, source) for node in sample}
@@ -118,7 +122,11 @@ def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
     addresses do not need the setting.
     """
     names = dict(socket.if_nameindex())
-    proxied = {own.interface.ip for own in addresses.own if names.get(own.device) == IPVS_DEVICE}
+    proxied = {
+        own_address.interface.ip
+        for own_address in addresses.own
+        if names.get(own_address.device) == IPVS_DEVICE
+    }
     devices = {
         names.get(held.device)
         for held in addresses.held
@@ -133,9 +141,11 @@ def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
 def _strict_for_services(netlink: Netlink, addresses: HostAddresses) -> list[str]:
     """Returns the devices with Service addresses and a strict reverse path filter, but no default route."""
     devices = {held.device for held in addresses.held if isinstance(held.interface, IPv4Address)}
-    default = {device for device, _ in hops(netlink, IPv4Address(0), _FAR_CLIENT)}
+    default = {device for device, _ in next_hops(netlink, IPv4Address(0), _FAR_CLIENT)}
     links = {device: read_link(netlink, device) for device in devices - default if default}
-    names = (socket.if_indextoname(device) for device, link in links.items() if link and link.may_lead_out)
+    names = (
+        socket.if_indextoname(device) for device, link in links.items() if link and link.can_reach_other_hosts
+    )
     return [name for name in names if _is_strict(name)]
 
 
@@ -212,16 +222,16 @@ def _sysctl(name: str, folder: str = "ipv4") -> int | None:
     return None
 
 
-def read_drops(nftables: Nftables, packets: Collection[Packet], *, afresh: bool) -> dict[Packet, Drop]:
+def read_drops(nftables: Nftables, packets: Collection[Packet], *, force_reload: bool) -> dict[Packet, Drop]:
     """
     Returns where this host's firewalls drop each packet, as far as their rules can be read.
 
-    Packets that may pass are omitted. See `Nftables.drops` for `afresh`.
+    Packets that may pass are omitted. See `Nftables.drops` for `force_reload`.
     """
     drops: dict[Packet, Drop] = {}
     for _ in range(_ATTEMPTS):
         with suppress(OSError):
-            for packet, (table, chain) in nftables.drops(list(packets), afresh=afresh).items():
+            for packet, (table, chain) in nftables.drops(list(packets), force_reload=force_reload).items():
                 drops[packet] = Drop(table, chain, "firewalld" if table.endswith(" firewalld") else "")
             break
     variants = in_use()

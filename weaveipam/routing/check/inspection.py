@@ -42,7 +42,7 @@ _PROBE_FIELDS = ProbeResult._fields[:-2]
 """The fields of a probe result that are sent to the daemon."""
 
 
-class Routed(NamedTuple):
+class AppliedRouting(NamedTuple):
     """The routing view, routed prefixes and pod MTU that the main loop has last applied to the kernel."""
 
     view: View
@@ -81,7 +81,7 @@ class HostInspector:
         self._has_tunnel = False
         self._duplicates: Sequence[Duplicate] = ()
         self._results: Sequence[ProbeResult] = ()
-        self.routed: Routed | None = None
+        self.routed: AppliedRouting | None = None
         """The state to inspect, which the main loop sets after each reconciliation. None before the first."""
 
     def handle_request(self, request: Any) -> Mapping[str, object]:
@@ -107,7 +107,7 @@ class HostInspector:
             "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._results],
         }
 
-    def _inspect(self, routed: Routed, depth: str, targets: Sequence[Any]) -> None:
+    def _inspect(self, routed: AppliedRouting, depth: str, targets: Sequence[Any]) -> None:
         if depth == "addresses":
             self._prober.prepare(routed.view, routed.prefixes)
         elif depth == "packets":
@@ -115,14 +115,14 @@ class HostInspector:
             self._report("probes", list(diagnose_losses(self._results, self._config.port)))
         elif depth == "host" or time.monotonic() >= self._next_inspection_at:
             with self._host_lock:
-                self._inspect_host(routed, afresh=depth == "host")
+                self._inspect_host(routed, force_reload=depth == "host")
 
-    def _inspect_host(self, routed: Routed, *, afresh: bool) -> None:
+    def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
         facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu)
-        if afresh or self._duplicates:  # a healthy node sends ARP probes only on request
+        if force_reload or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
-        facts = replace(facts, drops=read_drops(self._nftables, packets(facts), afresh=afresh))
+        facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
         reports = [*diagnose(facts), *self._others()]
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
@@ -144,7 +144,7 @@ class HostInspector:
         return [(name, str(value)) for name, value in settings.items()]
 
 
-def is_relevant(report: Report, pools: Collection[str], routed: Routed | None) -> bool:
+def is_relevant(report: Report, pools: Collection[str], routed: AppliedRouting | None) -> bool:
     """
     Returns whether a logged report should become a finding.
 

@@ -27,7 +27,7 @@ from weaveipam.routing.iptables import Iptables, IptablesError, in_use
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.pod_links import pod_device, read_parts
-from weaveipam.routing.services.addresses import read_all
+from weaveipam.routing.services.addresses import read_host_addresses
 
 Detector: TypeAlias = Prefix | str
 """How kube-proxy recognizes pods: by a CIDR, or by an interface name. A name that ends in `+` is a prefix."""
@@ -113,7 +113,7 @@ def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
         return True
     names = dict(socket.if_nameindex())
     with Netlink() as netlink:
-        own = read_all(netlink).own
+        own = read_host_addresses(netlink).own
     gateways = {
         names.get(assigned.device, "")
         for assigned in own

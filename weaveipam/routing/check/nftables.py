@@ -55,21 +55,21 @@ class Nftables:
         self._bases: list[tuple[_TableId, str]] = []
         """The table and name of each base chain, which the kernel calls from a filter hook."""
 
-    def drops(self, packets: Sequence[Packet], *, afresh: bool) -> dict[Packet, tuple[str, str]]:
+    def drops(self, packets: Sequence[Packet], *, force_reload: bool) -> dict[Packet, tuple[str, str]]:
         """
         Returns the table, such as `inet firewalld`, and the chain that drop or reject each packet.
 
         Args:
             packets: The test packets. Those that may pass are omitted from the result.
-            afresh: Whether to list all chains again even if the tables seem unchanged. That is expensive,
+            force_reload: Whether to list all chains even if the tables seem unchanged. That is expensive,
                 because the kernel cannot list the chains of a single table, and kube-proxy can have 100,000.
 
         Raises:
             OSError: the kernel has no nftables, or the rules changed while they were being read.
         """
-        found: dict[Packet, tuple[str, str]] = {}
+        result: dict[Packet, tuple[str, str]] = {}
         with _Connection() as connection:
-            self._refresh_bases(connection, afresh=afresh)
+            self._refresh_bases(connection, force_reload=force_reload)
             for name, base in self._bases:
                 table = _Table(connection, name)
                 # Chain attributes: 3 is the name, and 5 is the policy, where 0 means drop.
@@ -81,18 +81,18 @@ class Nftables:
                             partial(steps, table, packet), base, policy_drops=policy_drops
                         )
                         if culprit is not None:
-                            found.setdefault(packet, (f"{_FAMILY_NAMES[name.family]} {name.table}", culprit))
-        return found
+                            result.setdefault(packet, (f"{_FAMILY_NAMES[name.family]} {name.table}", culprit))
+        return result
 
-    def _refresh_bases(self, connection: _Connection, *, afresh: bool) -> None:
-        """Lists the base chains again if a table has changed, or if `afresh` is set."""
+    def _refresh_bases(self, connection: _Connection, *, force_reload: bool) -> None:
+        """Lists the base chains again if a table has changed, or if `force_reload` is set."""
         # Table attributes: 2 holds the flags, 3 the object count, and 4 the handle.
         tables = {
             _TableId(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
             for family, table in connection.request(_GET_TABLE, 0, b"", _DUMP)
             if family in _FAMILY_NAMES and text(table[1]) not in _SKIPPED and not number(table[2]) & _DORMANT
         }
-        if afresh or tables != self._tables:
+        if force_reload or tables != self._tables:
             self._bases = [
                 (name, text(chain[3]))
                 for family in sorted({name.family for name in tables})

@@ -136,7 +136,7 @@ class _Evaluation:
         packet = self._packet
         version = packet.source.version
         # The keys are `protocol`, `iif`, `oif`, `iifname`, `oifname`, `nfproto` and `l4proto`.
-        known = {
+        metadata = {
             1: b"\x08\x00" if version == min(FAMILIES) else b"\x86\xdd",
             4: struct.pack("=I", packet.incoming.number),
             5: struct.pack("=I", packet.outgoing.number),
@@ -145,7 +145,7 @@ class _Evaluation:
             15: bytes((FAMILIES[version],)),
             16: bytes((_PROTOCOLS[packet.protocol],)),
         }
-        return self._store(values.get(1), known.get(number(values[2]), _UNKNOWN))
+        return self._store(values.get(1), metadata.get(number(values[2]), _UNKNOWN))
 
     def _connection(self, values: Mapping[int, bytes]) -> bool:
         """Loads the conntrack value with the key in attribute 2 into the register in attribute 1."""
@@ -162,8 +162,8 @@ class _Evaluation:
             6: (*_UNKNOWN[:6], protocol, None, *addresses),
         }
         headers = {1: network[packet.source.version], 2: struct.pack("!HH", packet.source_port, packet.port)}
-        found = headers.get(number(values[2]), ())[start : start + size]
-        return self._store(values.get(1), [*found, *[None] * (size - len(found))])
+        header_bytes = headers.get(number(values[2]), ())[start : start + size]
+        return self._store(values.get(1), [*header_bytes, *[None] * (size - len(header_bytes))])
 
     def _bitwise(self, values: Mapping[int, bytes]) -> bool:
         """Computes `source & mask ^ xor`. Attributes 1 to 5 are the source, target, length, mask and xor."""
@@ -176,15 +176,15 @@ class _Evaluation:
 
     def _compare(self, values: Mapping[int, bytes]) -> bool | None:
         """Compares a register with a constant. Attributes 1 to 3 are the register, operator and constant."""
-        wanted = data(values[3])
-        found = self._load(values[1], len(wanted))
-        return None if found is None else bool(_COMPARISONS[number(values[2])](found, wanted))
+        constant = data(values[3])
+        actual = self._load(values[1], len(constant))
+        return None if actual is None else bool(_COMPARISONS[number(values[2])](actual, constant))
 
     def _range(self, values: Mapping[int, bytes]) -> bool | None:
         """Tests a range. Attributes 1 to 4 are the register, a negation flag, and the two bounds."""
         first, last = data(values[3]), data(values[4])
-        found = self._load(values[1], len(first))
-        return None if found is None else (first <= found <= last) != bool(number(values[2]))
+        actual = self._load(values[1], len(first))
+        return None if actual is None else (first <= actual <= last) != bool(number(values[2]))
 
     def _lookup(self, values: Mapping[int, bytes]) -> bool | None:
         """

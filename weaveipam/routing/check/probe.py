@@ -25,7 +25,7 @@ from weaveipam.routing.check.facts import look_up
 from weaveipam.routing.check.packet_loss import COMMON_MTUS, ProbeResult
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink, Request
-from weaveipam.routing.services.addresses import expiring
+from weaveipam.routing.services.addresses import expiry_attributes
 from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel_addresses
 from weaveipam.routing.underlay import DeviceAddress, address_request
 
@@ -71,7 +71,7 @@ class Prober:
             for version in pools.keys() - _pool_addresses_in_tunnel(netlink, prefixes).keys():
                 try:
                     address = self._allocate(view.name, version, pools[version])
-                    netlink.demand(_add_to_loopback(address))
+                    netlink.apply(_add_to_loopback(address))
                     self._temporary[version] = address, time.monotonic() + LIFETIME_S / 2
                     self._errors.pop(version, None)
                 except (DaemonError, OSError) as error:
@@ -175,8 +175,10 @@ def _measure(
 
 
 def _pool_addresses_in_tunnel(netlink: Netlink, prefixes: Sequence[Prefix]) -> dict[int, Address]:
-    present = tunnel_addresses(netlink, find_device(netlink))
-    return {found.version: found for found in present if any(found in prefix for prefix in prefixes)}
+    addresses = tunnel_addresses(netlink, find_device(netlink))
+    return {
+        address.version: address for address in addresses if any(address in prefix for prefix in prefixes)
+    }
 
 
 def _add_to_loopback(address: Address) -> Request:
@@ -186,4 +188,6 @@ def _add_to_loopback(address: Address) -> Request:
     The address is deprecated and has the scope `host`, so that no other program uses it as a source address.
     """
     assigned = DeviceAddress(ip_interface(address), socket.if_nametoindex("lo"))
-    return address_request(RTM_NEWADDR, assigned, *expiring(LIFETIME_S, has_route=False), scope=_HOST_SCOPE)
+    return address_request(
+        RTM_NEWADDR, assigned, *expiry_attributes(LIFETIME_S, has_route=False), scope=_HOST_SCOPE
+    )

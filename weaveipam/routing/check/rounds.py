@@ -16,7 +16,7 @@ class Rounds:
         self._begun = self._ended = 0
 
     @contextmanager
-    def one(self) -> Iterator[None]:
+    def track_round(self) -> Iterator[None]:
         """Marks the start and the end of one round. The loop wraps its body in this context manager."""
         with self._changed:
             self._begun += 1

@@ -71,16 +71,16 @@ def dropping_chain(steps: Steps, base: str, *, policy_drops: bool) -> str | None
     return base if result.may_return else result.dropped_in
 
 
-def _trace_chain(steps: Steps, chain: str, known: dict[str, _ChainResult], depth: int) -> _ChainResult:
-    """Returns the possible outcomes of a chain. `known` caches the outcomes of the chains that it calls."""
+def _trace_chain(steps: Steps, chain: str, cache: dict[str, _ChainResult], depth: int) -> _ChainResult:
+    """Returns the possible outcomes of a chain. `cache` holds the outcomes of the chains that it calls."""
     if depth > _DEPTH_MAX:
         return _ChainResult(may_pass=True)
     may_return = False
     for step in steps(chain):
         if step.chain:
-            if step.chain not in known:
-                known[step.chain] = _trace_chain(steps, step.chain, known, depth + 1)
-            result = known[step.chain]
+            if step.chain not in cache:
+                cache[step.chain] = _trace_chain(steps, step.chain, cache, depth + 1)
+            result = cache[step.chain]
         else:
             result = _ChainResult(step.action == "accept", step.action == "return", chain)
         if result.may_pass:

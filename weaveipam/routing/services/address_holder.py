@@ -26,10 +26,16 @@ from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.addresses import HostAddresses, drop, hold, keep_dummy, read_all
+from weaveipam.routing.services.addresses import (
+    HostAddresses,
+    add_request,
+    ensure_dummy,
+    read_host_addresses,
+    remove_request,
+)
 from weaveipam.routing.services.calico import CalicoGuard, Detection, refusal, risk_report
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.claims import Claims, Steps
+from weaveipam.routing.services.claims import Actions, Claims
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
 from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE, Interfaces
 from weaveipam.routing.services.probe_sockets import AddressProber
@@ -70,7 +76,7 @@ class AddressHolder:
         self._config = config
         self._netlink = netlink
         self._log = log
-        self._present = HostAddresses([], {})
+        self._host_addresses = HostAddresses([], {})
         self.interfaces = Interfaces(config, netlink)
         self._claims = Claims()
         self._prober = AddressProber()
@@ -78,7 +84,7 @@ class AddressHolder:
         """The host's own addresses, as of the last `read_profile`."""
         self._dummies: set[int] = set()
         """The indexes of the dummy devices that hold remote addresses."""
-        self._inherited = frozenset(read_all(netlink).held)
+        self._inherited = frozenset(read_host_addresses(netlink).held)
         """The Service addresses that the host already had when this process started."""
         self._declined: dict[Address, Choice] = {}
         """
@@ -93,15 +99,15 @@ class AddressHolder:
 
     def read_profile(self, now: float) -> NodeProfile:
         """Reads the kernel's interfaces and addresses, and returns the node profile for the daemon."""
-        self._present = read_all(self._netlink)
-        self.interfaces.read(self._present.own, now)
+        self._host_addresses = read_host_addresses(self._netlink)
+        self.interfaces.read(self._host_addresses.own, now)
         indices = self.interfaces.indices
         self._dummies = {indices.get(name, 0) for name in (self._config.service_device, SKIPPED_DEVICE)}
         self.own = frozenset(
-            own.interface.ip for own in self._present.own if own.device != indices.get(IPVS_DEVICE)
+            own.interface.ip for own in self._host_addresses.own if own.device != indices.get(IPVS_DEVICE)
         )
         local = frozenset(
-            held.interface.ip for held in self._present.held if held.device not in self._dummies
+            held.interface.ip for held in self._host_addresses.held if held.device not in self._dummies
         )
         return NodeProfile(
             tuple(self.interfaces.links.values()),
@@ -117,19 +123,19 @@ class AddressHolder:
     def remote_prefixes(self) -> frozenset[Prefix]:
         """Returns the prefixes of the remote addresses, as of the last `read_profile`."""
         return frozenset(
-            held.interface.network for held in self._present.held if held.device in self._dummies
+            held.interface.network for held in self._host_addresses.held if held.device in self._dummies
         )
 
     def held(self) -> frozenset[Address]:
         """Returns the Service addresses that the host had at the last `read_profile`."""
-        return frozenset(held.interface.ip for held in self._present.held)
+        return frozenset(held.interface.ip for held in self._host_addresses.held)
 
     def repeat_arp(self, now: float) -> None:
         """Announces all local addresses again, because another node may have announced them meanwhile."""
         for assigned in self._announced:
             self._start_arp(assigned, now)
 
-    def keep(self, choices: Sequence[Choice], now: float, calico: Sequence[Detection] = ()) -> float:
+    def reconcile(self, choices: Sequence[Choice], now: float, calico: Sequence[Detection] = ()) -> float:
         """
         Adds, renews and removes addresses. Returns the time at which to call it again.
 
@@ -147,27 +153,27 @@ class AddressHolder:
         for address in held - self.own:
             if address in by_address and by_address[address].is_own:
                 self._failures[address] = math.inf, _TAKEN_BY_KUBELET
-        places = self._place_addresses(self._choose_devices(choices, calico), now)
-        steps = self._probe(places, by_address, now)
-        wanted = {
-            place: choice
-            for place, choice in places.items()
-            if choice.is_remote or choice.address in steps.hold
+        targets = self._choose_targets(self._choose_devices(choices, calico), now)
+        actions = self._probe(targets, by_address, now)
+        desired = {
+            target: choice
+            for target, choice in targets.items()
+            if choice.is_remote or choice.address in actions.hold
         }
-        self._withdraw(wanted, steps.leaving, by_address)
-        self._remove_misordered(wanted)
-        self._announced &= {assigned for assigned in self._present.held if assigned in wanted}
-        self._hold(wanted, now)
+        self._withdraw(desired, actions.leaving, by_address)
+        self._remove_misordered(desired)
+        self._announced &= {assigned for assigned in self._host_addresses.held if assigned in desired}
+        self._add_and_renew(desired, now)
         for assigned in self._announced:
-            if assigned.interface.ip in steps.reannounce:
+            if assigned.interface.ip in actions.reannounce:
                 self._start_arp(assigned, now)
         self._arp.send_due(self._announced, now)
         self._warn(choices, now)
-        is_added = any(assigned.interface.ip not in held for assigned in wanted)
+        is_added = any(assigned.interface.ip not in held for assigned in desired)
         if is_added or reported != ({*self._failures}, self._claims.conflicts):
             return now  # the profile has changed, so the daemon needs a new report
         warnings = (at for at in self._unannounced.values() if at > now)
-        return min(steps.due_at, self._arp.due_at, self.interfaces.due_at, *warnings)
+        return min(actions.due_at, self._arp.due_at, self.interfaces.due_at, *warnings)
 
     def _choose_devices(self, choices: Iterable[Choice], calico: Sequence[Detection]) -> dict[Choice, str]:
         """
@@ -180,7 +186,7 @@ class AddressHolder:
         # weaveipam provides the pod network, those annotations are left over from a migration, so ignore
         # them.
         detections = [detection for detection in calico if detection.method or not self._config.pod_network]
-        guard = CalicoGuard(detections, self._present, self.interfaces.indices, self._inherited)
+        guard = CalicoGuard(detections, self._host_addresses, self.interfaces.indices, self._inherited)
         declined, self._declined = self._declined, {}
         devices, reports = {}, {}
         for current in choices:
@@ -209,7 +215,7 @@ class AddressHolder:
         self._log.update_all("calico", reports)
         return devices
 
-    def _place_addresses(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
+    def _choose_targets(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
         """
         Determines the prefix length and device index of each address, and returns the choices by that target.
 
@@ -218,26 +224,26 @@ class AddressHolder:
         dummies, errors = {}, {}
         for name in sorted({name for choice, name in devices.items() if choice.is_remote}):
             try:
-                dummies[name] = keep_dummy(self._netlink, name)
+                dummies[name] = ensure_dummy(self._netlink, name)
             except OSError as error:
                 dummies[name], errors[name] = 0, f"the kernel refuses {name}: {error.strerror}"
         self._dummies.update(dummies.values())
-        taken = {(own.interface.ip, own.device) for own in self._present.own}
-        places = {}
+        own_addresses = {(own.interface.ip, own.device) for own in self._host_addresses.own}
+        targets = {}
         for choice, name in devices.items():
-            place = (
-                self._remote_place(choice, dummies[name]) if choice.is_remote else self._local_place(choice)
+            target = (
+                self._remote_target(choice, dummies[name]) if choice.is_remote else self._local_target(choice)
             )
-            if place is None or choice.address in self._failures:
+            if target is None or choice.address in self._failures:
                 continue
-            if not place.device or (choice.address, place.device) in taken:
+            if not target.device or (choice.address, target.device) in own_addresses:
                 why = errors.get(name, "another program has put it on this node")
                 self._failures[choice.address] = now + RETRY_S, why
             else:
-                places[place] = choice
-        return places
+                targets[target] = choice
+        return targets
 
-    def _local_place(self, choice: Choice) -> DeviceAddress | None:
+    def _local_target(self, choice: Choice) -> DeviceAddress | None:
         """Returns where to put a local address, or None if the daemon's choice of interface is stale."""
         device = self.interfaces.indices.get(choice.device or "")
         if device is None or device not in self.interfaces.links:
@@ -253,7 +259,7 @@ class AddressHolder:
         link = self.interfaces.links.get(device)
         return [network.prefixlen for network in (link.networks if link else ()) if address in network]
 
-    def _remote_place(self, choice: Choice, device: int) -> DeviceAddress:
+    def _remote_target(self, choice: Choice, device: int) -> DeviceAddress:
         """Returns where to put a remote address: on the dummy `device`, with a safe prefix length."""
         interface = ip_interface((choice.address, choice.length or choice.address.max_prefixlen))
         networks = (network for link in self.interfaces.links.values() for network in link.networks)
@@ -262,13 +268,15 @@ class AddressHolder:
             interface = ip_interface(choice.address)
         return DeviceAddress(interface, device)
 
-    def _probe(self, places: Iterable[DeviceAddress], choices: Mapping[Address, Choice], now: float) -> Steps:
+    def _probe(
+        self, targets: Iterable[DeviceAddress], choices: Mapping[Address, Choice], now: float
+    ) -> Actions:
         """Probes for local addresses that are arriving or leaving, and returns what the host may hold now."""
         links = self.interfaces.links
         # An address is leaving if this host still holds it, although another node has been elected.
-        used = [place for place, held in self._present.held.items() if held.is_usable]
+        used = [target for target, held in self._host_addresses.held.items() if held.is_usable]
         # An address is probed on the link where it belongs or, if it is leaving, on the link where it is.
-        link_of = {place.interface.ip: links.get(place.device) for place in (*used, *places)}
+        link_of = {target.interface.ip: links.get(target.device) for target in (*used, *targets)}
         local = [
             choices[address] for address in link_of if address in choices and not choices[address].is_remote
         ]
@@ -280,42 +288,42 @@ class AddressHolder:
             # free address look used, which only matters when an address is added.
             if choice.device is None or (self._config.probe and not choice.skips_dad)
         }
-        held, report = {place.interface.ip for place in used}, None
+        held, report = {target.interface.ip for target in used}, None
         try:
             responses = self._prober.responses(devices, {link.hardware for link in links.values()} - {""})
-            steps = self._claims.step(local, held, link_of.keys() - devices.keys(), responses, now)
+            actions = self._claims.step(local, held, link_of.keys() - devices.keys(), responses, now)
             self._prober.send_probes(
-                steps.to_probe, {address: devices[address] for address in self._claims.outstanding}, held
+                actions.to_probe, {address: devices[address] for address in self._claims.outstanding}, held
             )
         except OSError as error:  # announce without probing rather than not at all
-            steps, report = self._claims.step(local, held, link_of, {}, now), unsent_report(error)
+            actions, report = self._claims.step(local, held, link_of, {}, now), unsent_report(error)
             self._prober.send_probes((), {}, ())
-        if steps.to_probe or report:
+        if actions.to_probe or report:
             self._log.update("probes", report)
-        return steps
+        return actions
 
     def _withdraw(
         self,
-        wanted: Collection[DeviceAddress],
+        desired: Collection[DeviceAddress],
         leaving: Collection[Address],
         choices: Mapping[Address, Choice],
     ) -> None:
         """Removes unwanted and unusable addresses, except those that stay for a moment during a handover."""
         unwanted = [
             assigned
-            for assigned, held in self._present.held.items()
-            if assigned not in wanted or not held.is_usable
+            for assigned, held in self._host_addresses.held.items()
+            if assigned not in desired or not held.is_usable
             if assigned.interface.ip not in leaving or not self._can_stay(assigned)
         ]
         for assigned in unwanted:
-            self._netlink.demand(drop(assigned), errno.EADDRNOTAVAIL)
+            self._netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
             choice = choices.get(assigned.interface.ip)
             why = "no Service has it" if choice is None else choice.why
             if choice is not None and (choice.node or choice.here):
                 why = f"it moves to {'another interface or prefix' if choice.here else choice.node}"
             self._log(Report.info("address-withdrawn", address=str(assigned.interface), why=why))
         if unwanted:  # Linux may have deleted the other addresses of the same subnets too
-            self._present = read_all(self._netlink)
+            self._host_addresses = read_host_addresses(self._netlink)
 
     def _can_stay(self, assigned: DeviceAddress) -> bool:
         """
@@ -327,40 +335,40 @@ class AddressHolder:
         is_single = assigned.interface.network.num_addresses == 1
         return is_single or bool(self._subnet_lengths(assigned.interface.ip, assigned.device))
 
-    def _remove_misordered(self, wanted: Mapping[DeviceAddress, Choice]) -> None:
+    def _remove_misordered(self, desired: Mapping[DeviceAddress, Choice]) -> None:
         """
-        Removes local addresses that precede the host's own address, so that `_hold` adds them again after it.
+        Removes local addresses that precede the host's own address, so that they are added again after it.
 
         The wrong order arises, for example, when a DHCP client removes and re-adds the host's address. See
         `HeldAddress.is_first` for why it matters.
         """
         while ahead := [
             assigned
-            for assigned, held in self._present.held.items()
-            if held.is_first and assigned in wanted and not wanted[assigned].is_remote
+            for assigned, held in self._host_addresses.held.items()
+            if held.is_first and assigned in desired and not desired[assigned].is_remote
         ]:
             for assigned in reversed(ahead):
-                self._netlink.demand(drop(assigned), errno.EADDRNOTAVAIL)
-            self._present = read_all(self._netlink)
+                self._netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
+            self._host_addresses = read_host_addresses(self._netlink)
 
-    def _hold(self, wanted: Mapping[DeviceAddress, Choice], now: float) -> None:
+    def _add_and_renew(self, desired: Mapping[DeviceAddress, Choice], now: float) -> None:
         """Adds and renews addresses."""
-        held = self._present.held
+        held = self._host_addresses.held
         lifetimes = {
-            place: REMOTE_LIFETIME_S if choice.is_remote else LOCAL_LIFETIME_S
-            for place, choice in wanted.items()
+            target: REMOTE_LIFETIME_S if choice.is_remote else LOCAL_LIFETIME_S
+            for target, choice in desired.items()
         }
         # Renew all addresses together, because Linux reports all IPv6 multicast groups after each renewal.
         is_due = any(
-            held[place].left_s < RENEWAL_THRESHOLD * lifetimes[place] for place in held.keys() & wanted
+            held[target].left_s < RENEWAL_THRESHOLD * lifetimes[target] for target in held.keys() & desired
         )
         requests = {
-            place: hold(place, lifetimes[place], has_route=choice.is_remote)
-            for place, choice in wanted.items()
-            if is_due or place not in held
+            target: add_request(target, lifetimes[target], has_route=choice.is_remote)
+            for target, choice in desired.items()
+            if is_due or target not in held
         }
         errors = dict(zip(requests, self._netlink.change([*requests.values()]), strict=True))
-        for assigned, choice in wanted.items():
+        for assigned, choice in desired.items():
             if error := errors.get(assigned):
                 self._failures[choice.address] = (
                     now + RETRY_S,
@@ -371,11 +379,13 @@ class AddressHolder:
 
     def _warn(self, choices: Sequence[Choice], now: float) -> None:
         """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
-        lost = [choice for choice in choices if choice.reason not in {"", "NoEndpoints"}]
+        unannounced = [choice for choice in choices if choice.reason not in {"", "NoEndpoints"}]
         self._unannounced = {
-            choice.address: self._unannounced.get(choice.address, now + SETTLING_S) for choice in lost
+            choice.address: self._unannounced.get(choice.address, now + SETTLING_S) for choice in unannounced
         }
-        reasons = {choice.address: choice.why for choice in lost if now >= self._unannounced[choice.address]}
+        reasons = {
+            choice.address: choice.why for choice in unannounced if now >= self._unannounced[choice.address]
+        }
         reasons |= {address: why for address, (_, why) in self._failures.items()}
         reports = {
             str(address): Report.warning("address-not-announced", address=str(address), why=why)

@@ -66,14 +66,14 @@ class HostAddresses(NamedTuple):
     """The Service addresses, each with its state."""
 
 
-def read_all(netlink: Netlink) -> HostAddresses:
+def read_host_addresses(netlink: Netlink) -> HostAddresses:
     """
     Reads the host's global addresses, and separates the Service addresses from the host's own.
 
     Raises:
         OSError: the kernel rejects the request.
     """
-    found = HostAddresses([], {})
+    result = HostAddresses([], {})
     # The remaining lifetime of each Service address, whether it is usable, and how many of the host's own
     # addresses the kernel lists before it.
     states: dict[DeviceAddress, tuple[int, bool, int]] = {}
@@ -82,11 +82,11 @@ def read_all(netlink: Netlink) -> HostAddresses:
         assigned = decode_address(entry)
         if is_service_address(entry):
             _, left_s = _LIFETIMES.unpack(attributes(entry, IFADDR.size)[_CACHEINFO])
-            states[assigned] = left_s, not IFADDR.unpack_from(entry)[2] & _TENTATIVE, len(found.own)
+            states[assigned] = left_s, not IFADDR.unpack_from(entry)[2] & _TENTATIVE, len(result.own)
         else:
-            found.own.append(assigned)
+            result.own.append(assigned)
     by_device: dict[int, list[tuple[int, Prefix]]] = {}
-    for position, own in enumerate(found.own):
+    for position, own in enumerate(result.own):
         if isinstance(own.interface, IPv4Interface):
             by_device.setdefault(own.device, []).append((position, own.interface.network))
     for assigned, (left_s, is_usable, position) in states.items():
@@ -94,18 +94,20 @@ def read_all(netlink: Netlink) -> HostAddresses:
             by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
         )
         # Compare with the host's first address in the same subnet or, if there is none, on the same device.
-        rivals = [entry for entry in on_device if assigned.interface.ip in entry[1]] or on_device
-        found.held[assigned] = HeldAddress(left_s, is_usable, bool(rivals) and rivals[0][0] >= position)
-    return found
+        neighbours = [entry for entry in on_device if assigned.interface.ip in entry[1]] or on_device
+        result.held[assigned] = HeldAddress(
+            left_s, is_usable, bool(neighbours) and neighbours[0][0] >= position
+        )
+    return result
 
 
-def hold(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) -> Request:
+def add_request(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) -> Request:
     """Returns the request that adds or renews a Service address, with a prefix route if `has_route`."""
-    values = expiring(lifetime_s, has_route=has_route)
+    values = expiry_attributes(lifetime_s, has_route=has_route)
     return address_request(RTM_NEWADDR, assigned, *values, ("IFA_RT_PRIORITY", SERVICE_METRIC))
 
 
-def expiring(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
+def expiry_attributes(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
     """Returns the attributes of an address that is deprecated from the start, and expires unless renewed."""
     # Disable the kernel's duplicate address detection, because the probes of `claims` are much faster.
     flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)
@@ -113,12 +115,12 @@ def expiring(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
     return [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes)]
 
 
-def drop(assigned: DeviceAddress) -> Request:
+def remove_request(assigned: DeviceAddress) -> Request:
     """Returns the request that removes an address."""
     return address_request(RTM_DELADDR, assigned)
 
 
-def keep_dummy(netlink: Netlink, name: str) -> int:
+def ensure_dummy(netlink: Netlink, name: str) -> int:
     """
     Returns the index of a device for remote addresses, which is created and brought up if necessary.
 
@@ -129,17 +131,17 @@ def keep_dummy(netlink: Netlink, name: str) -> int:
     link = netlink.get(read)
     if link is None:
         try:
-            netlink.demand(_create_request(name, "dummy"))
+            netlink.apply(_create_request(name, "dummy"))
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
-            netlink.demand(_create_request(name, "bridge"))  # a bridge without ports also drops all packets
+            netlink.apply(_create_request(name, "bridge"))  # a bridge without ports also drops all packets
         link = netlink.get(read)
         if link is None:
             raise OSError(errno.ENODEV, f"another program has deleted the device {name}")
-        netlink.demand(Request(RTM_NEWLINK, {"index": link["index"]}, [("IFLA_IFALIAS", _ALIAS)]))
+        netlink.apply(Request(RTM_NEWLINK, {"index": link["index"]}, [("IFLA_IFALIAS", _ALIAS)]))
     if not link["flags"] & _UP:
-        netlink.demand(Request(RTM_NEWLINK, {"index": link["index"], "flags": _UP, "change": _UP}))
+        netlink.apply(Request(RTM_NEWLINK, {"index": link["index"], "flags": _UP, "change": _UP}))
     return int(link["index"])
 
 
@@ -150,18 +152,18 @@ def _create_request(name: str, kind: str) -> Request:
 
 def remove_all(netlink: Netlink) -> Iterator[str]:
     """
-    Removes all Service addresses and the devices that `keep_dummy` created. Yields a message for each step.
+    Removes all Service addresses and the devices that `ensure_dummy` created. Yields a message for each step.
 
     Raises:
         OSError: the kernel rejects a request.
     """
-    if held := read_all(netlink).held:
+    if held := read_host_addresses(netlink).held:
         for assigned in held:
-            netlink.demand(drop(assigned), errno.EADDRNOTAVAIL)
+            netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
         yield f"removed {len(held)} addresses of Services"
     for entry in netlink.read(Request(RTM_GETLINK, {})):
         if attributes(entry, _IFINFO.size).get(_IFALIAS) == f"{_ALIAS}\0".encode():
             (index,) = _IFINFO.unpack_from(entry)
             name = socket.if_indextoname(index)
-            netlink.demand(Request(RTM_DELLINK, {"index": index}), errno.ENODEV)
+            netlink.apply(Request(RTM_DELLINK, {"index": index}), errno.ENODEV)
             yield f"removed the device {name}"

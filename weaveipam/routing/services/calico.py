@@ -109,13 +109,13 @@ class CalicoGuard:
         # The prediction is pessimistic, so do not remove a Service address that is evidently harmless. That
         # applies if it was in place before this process started or while the method is unknown, and Calico
         # has not chosen any Service address of that IP version.
-        held = {str(place.interface.ip) for place in present.held}
-        taken = {detection.version for detection in detections if detection.address in held}
+        held = {str(assigned.interface.ip) for assigned in present.held}
+        chosen_versions = {detection.version for detection in detections if detection.address in held}
         is_guess = not all(detection.method for detection in detections)
-        self._working = {
-            (place.interface.ip, names.get(place.device))
-            for place in present.held
-            if (is_guess or place in inherited) and place.interface.version not in taken
+        self._harmless = {
+            (assigned.interface.ip, names.get(assigned.device))
+            for assigned in present.held
+            if (is_guess or assigned in inherited) and assigned.interface.version not in chosen_versions
         }
 
     def is_at_risk(self, choice: Choice, device: str) -> bool:
@@ -126,7 +126,7 @@ class CalicoGuard:
 
     def allows(self, choice: Choice, device: str) -> bool:
         """Returns whether the address is safe on `device`, or is already there and does no harm."""
-        return (choice.address, device) in self._working or not self.is_at_risk(choice, device)
+        return (choice.address, device) in self._harmless or not self.is_at_risk(choice, device)
 
 
 def _precedes(own: Candidate, new: Candidate) -> bool:

@@ -56,7 +56,7 @@ class _Probe:
     """Whether the probes have shown that no other host has the address."""
 
 
-class Steps(NamedTuple):
+class Actions(NamedTuple):
     """The actions that the host must take now."""
 
     to_probe: list[Address]
@@ -93,7 +93,7 @@ class Claims:
         exempt: Collection[Address],
         responses: Mapping[Address, str],
         now: float,
-    ) -> Steps:
+    ) -> Actions:
         """
         Records the responses to probes, and returns what the host must do next.
 
@@ -106,24 +106,30 @@ class Claims:
         """
         reported = set(self.conflicts)
         moving = (choice.address for choice in choices if choice.node and not choice.here)
-        self._leaving = {key: self._leaving.get(key, now + OVERLAP_S) for key in moving if key in held}
+        self._leaving = {
+            address: self._leaving.get(address, now + OVERLAP_S) for address in moving if address in held
+        }
         probed = [
             choice for choice in choices if choice.address not in exempt and self._needs_probing(choice, held)
         ]
         self._probes = {choice.address: self._probe_of(choice.address, held, now) for choice in probed}
-        self.conflicts = {key: found for key, found in self.conflicts.items() if key in self._probes}
+        self.conflicts = {
+            address: hardware for address, hardware in self.conflicts.items() if address in self._probes
+        }
         to_probe = [
             choice.address for choice in probed if self._advance(choice, responses.get(choice.address), now)
         ]
         # Add an address only once the probes show that it is free, unless the daemon has already been told of
         # the conflict. If the daemon still sets `here` in that case, the other host is a node that has lost
         # the election, and will remove the address.
-        unverified = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
+        unverified = {
+            address for address, probe in self._probes.items() if not (probe.is_free or probe.is_held)
+        }
         hold = {choice.address for choice in choices if choice.here} - (unverified - reported)
         uncontested = self._probes.keys() - self.conflicts.keys()
         # A moving address stays until its overlap ends, and beyond that until the next node responds for it.
-        overlaps = {key: until for key, until in self._leaving.items() if now < until}
-        return Steps(
+        overlaps = {address: until for address, until in self._leaving.items() if now < until}
+        return Actions(
             to_probe,
             hold,
             leaving=overlaps.keys() | (self._leaving.keys() & uncontested),

@@ -149,7 +149,7 @@ class Announcer:
         while True:
             self._targets_changed.clear()
             probe_results = self._nodes.probe_results
-            due_at = self._nodes.keep(self._targets, time.monotonic())
+            due_at = self._nodes.reconcile(self._targets, time.monotonic())
             if probe_results != self._nodes.probe_results:
                 self._wake_loop()
             self._targets_changed.wait(None if due_at == math.inf else due_at - time.monotonic())
@@ -225,7 +225,7 @@ class Announcer:
             choice._replace(here=False, node=None) if choice.address in held_back else choice
             for choice in self._choices
         ]
-        due_at = holder.keep(choices, now, detections_in(self._response))
+        due_at = holder.reconcile(choices, now, detections_in(self._response))
         return min(due_at, now + _RULES_POLL_S) if held_back else due_at
 
     def _publish_ports(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:

@@ -80,17 +80,17 @@ class NodeProbes:
         self.probe_results = ProbeResults()
         """The latest results. Safe to read from other threads."""
 
-    def keep(self, targets: Collection[Target], now: float) -> float:
+    def reconcile(self, targets: Collection[Target], now: float) -> float:
         """Reads responses, and sends the probes that are due. Returns the time at which to call it again."""
-        wanted: dict[Channel, dict[Address, Target]] = {}
+        by_channel: dict[Channel, dict[Address, Target]] = {}
         for target in targets:
             for is_ping in (False, True):
                 channel = Channel(target.device, target.address.version, is_ping)
-                wanted.setdefault(channel, {})[target.address] = target
-        for channel in self._channels.keys() - wanted.keys():
+                by_channel.setdefault(channel, {})[target.address] = target
+        for channel in self._channels.keys() - by_channel.keys():
             self._close(channel)
         due_at, report = math.inf, None
-        for channel, neighbours in wanted.items():
+        for channel, neighbours in by_channel.items():
             try:
                 due_at = min(due_at, self._run_channel(channel, neighbours, now))
             except OSError as error:  # gossip still detects a failed node, only later

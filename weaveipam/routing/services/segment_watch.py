@@ -25,7 +25,7 @@ from weaveipam.routing.model import Address
 class Pace(NamedTuple):
     """The schedule for one kind of probe."""
 
-    marks_ms: tuple[int, ...]
+    probe_times_ms: tuple[int, ...]
     """
     The waiting times, in milliseconds, at which an unresponsive neighbour is probed again.
 
@@ -70,9 +70,9 @@ class _Neighbour:
 
     waited_ms: int = 0
     """For how many milliseconds the neighbour has failed to respond."""
-    was_heard: bool = False
+    has_responded: bool = False
     """Whether the neighbour has ever responded. It is reset if its probes seem to be filtered."""
-    asked_at: float = -math.inf
+    probed_at: float = -math.inf
 
 
 class SegmentWatch:
@@ -104,17 +104,17 @@ class SegmentWatch:
     def has_lost_gateway(self) -> bool:
         """Whether the gateway has responded in the past, but not to the last probe."""
         state = self._neighbours.get(self.gateway) if self.gateway else None
-        return state is not None and state.was_heard and state.waited_ms > 0
+        return state is not None and state.has_responded and state.waited_ms > 0
 
     @property
     def responding(self) -> list[Address]:
         """The watched nodes that have responded at least once, and are not silent."""
-        return self._waited_for(0, self._pace.marks_ms[-1])
+        return self._waited_for(0, self._pace.probe_times_ms[-1])
 
     @property
     def quiet(self) -> list[Address]:
         """The watched nodes that have been unresponsive for `QUIET_MS`, but are not silent yet."""
-        return self._waited_for(QUIET_MS, FAST.marks_ms[-1]) if self._pace == FAST else []
+        return self._waited_for(QUIET_MS, FAST.probe_times_ms[-1]) if self._pace == FAST else []
 
     @property
     def silent(self) -> list[Address]:
@@ -123,15 +123,15 @@ class SegmentWatch:
 
         A node that has never responded is not included, because the network may drop all probes to it.
         """
-        return self._waited_for(self._pace.marks_ms[-1], math.inf)
+        return self._waited_for(self._pace.probe_times_ms[-1], math.inf)
 
     def _waited_for(self, least_ms: int, below_ms: float) -> list[Address]:
         """Returns the watched nodes that once responded, and whose waiting time is within the given range."""
-        heard = (address for address in self._watched if self._neighbours[address].was_heard)
+        heard = (address for address in self._watched if self._neighbours[address].has_responded)
         return [address for address in heard if least_ms <= self._neighbours[address].waited_ms < below_ms]
 
     def round(
-        self, targets: Mapping[Address, bool], pace: Pace, answered: Collection[Address], now: float
+        self, targets: Mapping[Address, bool], pace: Pace, responders: Collection[Address], now: float
     ) -> list[Address]:
         """
         Finishes the current round, and returns the neighbours to probe in the next one.
@@ -139,14 +139,14 @@ class SegmentWatch:
         Args:
             targets: The address of each neighbour, with True for a watched node and False for a witness.
             pace: The schedule for the next round.
-            answered: The addresses that have responded since the last call.
+            responders: The addresses that have responded since the last call.
             now: The current time in seconds.
         """
-        self._pace, last_ms = pace, pace.marks_ms[-1]
+        self._pace, last_ms = pace, pace.probe_times_ms[-1]
         self._neighbours = {address: self._neighbours.get(address) or _Neighbour() for address in targets}
         self._watched = [address for address in targets if targets[address]]
-        is_counted = self._record_responses(targets.keys() & answered)
-        is_alone = not any(address in answered for address in self._watched)
+        is_counted = self._record_responses(targets.keys() & responders)
+        is_alone = not any(address in responders for address in self._watched)
         # When a watched node is halfway to becoming silent, also probe the gateway. Its response shows that
         # this host is on the working side of a network partition, before it takes over any addresses.
         probes_gateway = self.has_lost_gateway or bool(self._waited_for(last_ms // 2, last_ms))
@@ -159,17 +159,22 @@ class SegmentWatch:
             or is_alone
             or (probes_gateway and address == self.gateway and not pace.may_be_filtered)
             or 0 < state.waited_ms < last_ms
-            or now >= state.asked_at + WITNESS_S
+            or now >= state.probed_at + WITNESS_S
         ]
         for address in self._probed:
-            self._neighbours[address].asked_at = now
+            self._neighbours[address].probed_at = now
         waits = [self._neighbours[address].waited_ms for address in self.responding if is_counted]
         # Pause until the first neighbour's waiting time reaches its next scheduled probe.
-        self._pause_ms = min(mark - wait for wait in (0, *waits) for mark in pace.marks_ms if mark > wait)
+        self._pause_ms = min(
+            probe_time - wait
+            for wait in (0, *waits)
+            for probe_time in pace.probe_times_ms
+            if probe_time > wait
+        )
         self.due_at = now + self._pause_ms / 1000
         return self._probed
 
-    def _record_responses(self, answered: Collection[Address]) -> bool:
+    def _record_responses(self, responders: Collection[Address]) -> bool:
         """
         Adds the last pause to the waiting times of the neighbours that did not respond.
 
@@ -181,9 +186,9 @@ class SegmentWatch:
         expected = {
             address
             for address, state in neighbours.items()
-            if state.was_heard and state.waited_ms < pace.marks_ms[-1]
+            if state.has_responded and state.waited_ms < pace.probe_times_ms[-1]
         }
-        none_responded = not answered and expected.issubset(self._probed)
+        none_responded = not responders and expected.issubset(self._probed)
         self._alone_ms = self._alone_ms + self._pause_ms if none_responded else 0
         is_sole_survivor = (
             self._alone_ms > SOLE_SURVIVOR_MS and self.gateway not in expected and not pace.may_be_filtered
@@ -196,9 +201,9 @@ class SegmentWatch:
         if none_responded and pace.may_be_filtered:
             return False
         for address, state in neighbours.items():
-            if address in answered:
-                state.waited_ms, state.was_heard = 0, True
+            if address in responders:
+                state.waited_ms, state.has_responded = 0, True
             elif address in self._probed:
                 state.waited_ms += self._pause_ms
-                state.was_heard &= not pace.may_be_filtered or state.waited_ms < FILTERED_MS
+                state.has_responded &= not pace.may_be_filtered or state.waited_ms < FILTERED_MS
         return True

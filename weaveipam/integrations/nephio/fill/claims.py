@@ -116,11 +116,11 @@ class Filler:
                 continue
             if claim.hint is not None and claim.hint.ip == ip_interface(previous.prefix).ip:
                 continue
-            found = f"A claim of this name has {previous.prefix} already, and this status does not show it."
+            message = f"A claim of this name has {previous.prefix} already, and this status does not show it."
             if resource.file.path is None:  # a tool that writes to the pipe rarely knows the status
-                self._notes.append(f"{resource.where}: {claim.owner}: {found} It counts as the same claim.")
+                self._notes.append(f"{resource.where}: {claim.owner}: {message} It counts as the same claim.")
             else:
-                resource.fail(f"{found} If that is this claim, add --adopt. Otherwise, {_RENAME_ADVICE}.")
+                resource.fail(f"{message} If that is this claim, add --adopt. Otherwise, {_RENAME_ADVICE}.")
         return [resource for resource in resources if resource.problem is None]
 
     async def _claim(self, resource: Resource) -> bool:

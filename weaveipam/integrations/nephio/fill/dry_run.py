@@ -70,8 +70,8 @@ class DryRun:
         if claim.instance in self._trials:
             with self._with_real_name(claim.instance):
                 return await self._planner.claim(replace(claim, instance=self._trials[claim.instance]))
-        if (kept := await self._planner.kept(claim)) is not None:
-            return kept
+        if (existing := await self._planner.lookup_satisfying(claim)) is not None:
+            return existing
         if claim.is_prefix or claim.static is not None:
             self._uncertain.add(claim.instance)
         if claim.instance in self._uncertain:

@@ -121,7 +121,7 @@ class Checkout:
                 self.problems.append(f"{file.name}:{error.line}: {error}")
             return
         self.documents[file] = documents
-        for node in (node for document in documents for node in listed(document)):
+        for node in (node for document in documents for node in unwrap_lists(document)):
             if (kind := kind_of(node.value)) is None:
                 self._check_for_typos(file, node)
             elif _is_template(file.text, node):
@@ -168,14 +168,14 @@ def _decode(file: File) -> str:
     return file.text
 
 
-def listed(node: TextNode) -> Iterator[TextNode]:
+def unwrap_lists(node: TextNode) -> Iterator[TextNode]:
     """Yields a document, or its items if it is a `List`, a kpt `ResourceList` or a plain YAML list."""
     items = node.get("items")
     if items is not None and str(node.value.get("kind")).endswith("List"):
         node = items
     if node.form == "sequence":
         for item in node.items:
-            yield from listed(item)
+            yield from unwrap_lists(item)
     else:
         yield node
 

@@ -43,11 +43,14 @@ def write(checkout: Checkout, *, save: bool) -> None:
             continue
         if package := next((packages[parent] for parent in file.path.parents if parent in packages), None):
             conditions[package] |= _conditions(resources)
-    for file, found in conditions.items():
-        if found:
+    for file, package_conditions in conditions.items():
+        if package_conditions:
             node = checkout.documents[file][0]
             _write_statuses(
-                checkout, file, {node: with_conditions(node.value.get("status"), found)}, save=save
+                checkout,
+                file,
+                {node: with_conditions(node.value.get("status"), package_conditions)},
+                save=save,
             )
 
 

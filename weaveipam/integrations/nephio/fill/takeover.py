@@ -19,7 +19,7 @@ from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.integrations.nephio.documents import OWNER_LABELS, read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.fields import DocumentFields
-from weaveipam.integrations.nephio.fill.resources import Checkout, Resource, listed
+from weaveipam.integrations.nephio.fill.resources import Checkout, Resource, unwrap_lists
 from weaveipam.integrations.nephio.fill.tree import TextError, parse
 from weaveipam.integrations.nephio.names import subnet_name
 from weaveipam.integrations.nephio.placement import KIND_LABEL
@@ -39,7 +39,7 @@ def read_config_maps(checkout: Checkout) -> None:
     """Replaces the checkout's resources with an IPClaim for each owner in its ConfigMaps, outermost first."""
     checkout.resources = []
     for file, documents in checkout.documents.items():
-        for node in (node for document in documents for node in listed(document)):
+        for node in (node for document in documents for node in unwrap_lists(document)):
             if not node.entries or node.value.get("kind") != "ConfigMap":
                 continue
             try:
@@ -93,7 +93,7 @@ async def take_over(checkout: Checkout, planner: Planner) -> None:
 
 
 def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, Any]]:
-    metadata, text = config_map.part("metadata"), config_map.part("data").get("data")
+    metadata, text = config_map.mapping("metadata"), config_map.mapping("data").get("data")
     if not metadata.text("name").startswith(NAME_PREFIX) or not isinstance(text, str) or GROUP not in text:
         return
     instance = {
@@ -101,7 +101,7 @@ def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, An
         "name": metadata.text("name").removeprefix(NAME_PREFIX),
     }
     tables = [DocumentFields(document.value, "data.data") for document in parse(text)]
-    routes = {ip_network(cidr): table.part(cidr).values for table in tables for cidr in table.values}
+    routes = {ip_network(cidr): table.mapping(cidr).values for table in tables for cidr in table.values}
     owned: dict[tuple[str, ...], list[Block]] = defaultdict(list)
     for block in sorted(routes, key=lambda block: (block.num_addresses == 1, block.prefixlen, order(block))):
         labels = DocumentFields(routes[block], str(block))
@@ -145,8 +145,8 @@ def _address_spec(routes: Routes, address: Block) -> dict[str, Any]:
     it. So whenever such an address has a parent prefix, the spec selects that parent by its labels, and gives
     the address's index in it.
     """
-    around = (address.supernet(new_prefix=length) for length in reversed(range(address.prefixlen)))
-    parent = next((block for block in around if block in routes), None)
+    enclosing = (address.supernet(new_prefix=length) for length in reversed(range(address.prefixlen)))
+    parent = next((block for block in enclosing if block in routes), None)
     if parent is None or routes[address].get(KIND_LABEL) != PrefixKind.NETWORK:
         return {"prefix": str(address)}
     labels = {KIND_LABEL: routes[parent].get(KIND_LABEL), "nephio.org/subnet": subnet_name(parent)}

@@ -43,8 +43,8 @@ def with_statuses(text: str, documents: Sequence[TextNode], statuses: Mapping[Te
     """
     edits: list[_Edit] = []
     for node, status in statuses.items():
-        wanted = _with_status(node.value, status)
-        edits += _Splicer(text, node).entries(node, wanted, ["status"])
+        desired = _with_status(node.value, status)
+        edits += _Splicer(text, node).entries(node, desired, ["status"])
     if not edits:
         return text
     pieces, done = [], 0
@@ -73,12 +73,12 @@ def _verify(result: str, documents: Sequence[TextNode], statuses: Mapping[TextNo
         return [expected(item) for item in node.items] if node.form == "sequence" else node.value
 
     try:
-        found = [document.value for document in parse(result)]
+        actual = [document.value for document in parse(result)]
     except TextError:
-        found = []
-    wanted = [expected(document) for document in documents]
-    if found != wanted:
-        pairs = zip(documents, found, wanted, strict=False)
+        actual = []
+    desired = [expected(document) for document in documents]
+    if actual != desired:
+        pairs = zip(documents, actual, desired, strict=False)
         first = next(iter(statuses))
         raise TextError(
             next((document.line for document, got, want in pairs if got != want), first.line),
@@ -92,8 +92,8 @@ class _Splicer:
 
     def __init__(self, text: str, resource: TextNode) -> None:
         self._text = text
-        found = BREAK.search(text, resource.start) or BREAK.search(text)
-        self._newline = found[0] if found and found[0][0] in "\r\n" else "\n"
+        line_break = BREAK.search(text, resource.start) or BREAK.search(text)
+        self._newline = line_break[0] if line_break and line_break[0][0] in "\r\n" else "\n"
         first, _ = next(iter(resource.entries.values()))
         self._is_json = bool(resource.style) and first.style == '"'
         # Take the indentation step from the first nested mapping that starts on its own line.
@@ -104,38 +104,38 @@ class _Splicer:
                 self._indent_step = self._indentation(inner)[key.column :]
                 break
 
-    def entries(self, node: TextNode, wanted: dict[str, Any], names: Sequence[str]) -> Iterator[_Edit]:
-        """Yields the edits that add, change or remove the keys `names`, to make a mapping match `wanted`."""
-        gone = [name for name in names if name in node.entries and name not in wanted]
-        for name in gone:
-            yield self._removal(node, name, gone)
+    def entries(self, node: TextNode, desired: dict[str, Any], names: Sequence[str]) -> Iterator[_Edit]:
+        """Yields the edits that add, change or remove the keys `names`, to make a mapping match `desired`."""
+        removed = [name for name in names if name in node.entries and name not in desired]
+        for name in removed:
+            yield self._removal(node, name, removed)
         for name in names:
-            if name in wanted and name in node.entries:
-                yield from self._change(*node.entries[name], wanted[name], flow=bool(node.style))
-        if added := {name: wanted[name] for name in names if name in wanted and name not in node.entries}:
+            if name in desired and name in node.entries:
+                yield from self._change(*node.entries[name], desired[name], flow=bool(node.style))
+        if added := {name: desired[name] for name in names if name in desired and name not in node.entries}:
             yield self._addition(node, added)
 
-    def _change(self, key: TextNode, node: TextNode, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
-        """Yields the edits that change a node's value to `wanted`. For a list item, `key` is the item."""
-        if node.form != "alias" and node.value == wanted and MERGE not in node.entries:
+    def _change(self, key: TextNode, node: TextNode, desired: Any, *, flow: bool) -> Iterator[_Edit]:
+        """Yields the edits that change a node's value to `desired`. For a list item, `key` is the item."""
+        if node.form != "alias" and node.value == desired and MERGE not in node.entries:
             return
-        if isinstance(wanted, dict) and wanted.keys() & node.entries.keys():
-            yield from self.entries(node, wanted, list(dict.fromkeys([*node.entries, *wanted])))
-        elif isinstance(wanted, list) and 0 < len(node.items) <= len(wanted):
-            for item, value in zip(node.items, wanted, strict=False):
+        if isinstance(desired, dict) and desired.keys() & node.entries.keys():
+            yield from self.entries(node, desired, list(dict.fromkeys([*node.entries, *desired])))
+        elif isinstance(desired, list) and 0 < len(node.items) <= len(desired):
+            for item, value in zip(node.items, desired, strict=False):
                 yield from self._change(item, item, value, flow=flow or bool(node.style))
-            if len(wanted) > len(node.items):
-                yield self._addition(node, wanted[len(node.items) :])
+            if len(desired) > len(node.items):
+                yield self._addition(node, desired[len(node.items) :])
         else:
-            yield from self._replacement(key, node, wanted, flow=flow)
+            yield from self._replacement(key, node, desired, flow=flow)
 
-    def _replacement(self, key: TextNode, node: TextNode, wanted: Any, *, flow: bool) -> Iterator[_Edit]:
+    def _replacement(self, key: TextNode, node: TextNode, desired: Any, *, flow: bool) -> Iterator[_Edit]:
         """Yields the edits that replace a node as a whole, keeping its anchor."""
         anchor = f"&{node.anchor} " if node.anchor else ""
-        if flow or key is node or not wanted or not isinstance(wanted, dict | list):
-            written = self._format_flow(wanted, self._indentation(key) if self._begins_line(key) else None)
-            if isinstance(wanted, str) and not flow:
-                written = _format_scalar(wanted, node.style)
+        if flow or key is node or not desired or not isinstance(desired, dict | list):
+            written = self._format_flow(desired, self._indentation(key) if self._begins_line(key) else None)
+            if isinstance(desired, str) and not flow:
+                written = _format_scalar(desired, node.style)
             # A list can be indented no further than its key, and an empty value has no space after the colon.
             # The replacement needs extra whitespace in both cases.
             gap = (
@@ -149,7 +149,7 @@ class _Splicer:
         start = self._text.index(":", key.end) + 1 if node.line == key.line else self._line_end(key.end)
         yield _Edit(start, node.end, f" {anchor}".rstrip() if node.line == key.line else "")
         end = self._line_end(node.end)
-        yield _Edit(end, end, self._format_block(wanted, " " * key.column + self._indent_step))
+        yield _Edit(end, end, self._format_block(desired, " " * key.column + self._indent_step))
 
     def _addition(self, node: TextNode, added: dict[str, Any] | list[Any]) -> _Edit:
         """Returns the edit that appends entries to a mapping, or items to a list."""
@@ -174,8 +174,8 @@ class _Splicer:
             return _Edit(key.start, key.start, lines + self._newline + " " * column)
         return _Edit(end, end, self._format_block(added, " " * column))
 
-    def _removal(self, node: TextNode, name: str, gone: Sequence[str]) -> _Edit:
-        """Returns the edit that removes the key `name`. `gone` lists all keys that the mapping loses."""
+    def _removal(self, node: TextNode, name: str, removed: Sequence[str]) -> _Edit:
+        """Returns the edit that removes the key `name`. `removed` lists all keys that the mapping loses."""
         key, value = node.entries[name]
         if not node.style and self._begins_line(key) and key.line > 1:
             # The entry has lines of its own, so remove them together with the preceding line break.
@@ -186,7 +186,7 @@ class _Splicer:
         position = names.index(name)
         # Otherwise remove the entry with the separator before it or, if that is not possible, the one after
         # it.
-        if node.style and set(names[:position]) - set(gone):
+        if node.style and set(names[:position]) - set(removed):
             return _Edit(node.entries[names[position - 1]][1].end, value.end, "")
         return _Edit(key.start, node.entries[names[position + 1]][0].start, "")
 
@@ -239,8 +239,8 @@ class _Splicer:
         return max(start, self._text.rfind("\r", start, offset) + 1)
 
     def _line_end(self, offset: int) -> int:
-        found = BREAK.search(self._text, offset)
-        return found.start() if found else len(self._text)
+        line_break = BREAK.search(self._text, offset)
+        return line_break.start() if line_break else len(self._text)
 
     def _indentation(self, node: TextNode) -> str:
         return re.sub(r"\S", " ", self._text[node.start - node.column : node.start])

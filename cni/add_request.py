@@ -71,8 +71,8 @@ def for_interface(request: AddRequest, ifname: str) -> AddRequest:
     """
     if ifname == PRIMARY_INTERFACE:
         return request
-    # All nodes use the same NetworkAttachmentDefinition, so a range that covers only part of a subnet is
-    # shared, rather than this node's own.
+    # A range that covers only part of a subnet normally belongs to one node. But all nodes use the same
+    # NetworkAttachmentDefinition, so on a secondary interface they share the range.
     if any(span.is_bounded for range_set in request.ipam.range_sets for span in range_set):
         request = request._replace(wants=tuple(replace(want, shared=want.ranged) for want in request.wants))
     if request.ipam.all_families:

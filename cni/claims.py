@@ -77,7 +77,7 @@ def wants_to_restore(
     request: AddRequest, allocation: Allocation, in_status: Iterable[tuple[Family, int]]
 ) -> tuple[Want, ...]:
     """
-    Returns the requests that restore a claim's addresses, if its pod has been allocated different ones.
+    Returns the requests that restore a claim's earlier addresses, if its pod has received others.
 
     Args:
         request: The pod's original request.
@@ -85,7 +85,8 @@ def wants_to_restore(
         in_status: The addresses in the claim's status.
 
     Returns:
-        One request for each family, or an empty tuple if there is nothing to restore.
+        One request for each family. The result is empty if the addresses already match, or if the pod has
+        requested specific addresses or ranges.
     """
     previous = dict(in_status)
     given = {assigned.family: assigned for assigned in allocation.client_addresses}

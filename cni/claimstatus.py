@@ -116,8 +116,9 @@ class ClaimStatuses:
             try:
                 item = await self._client.get(IPAM_CLAIMS, name, namespace)
                 written = (item.get("status") or {}).get("ips")
-                # Another pod may be using the addresses: either it has taken them over on another node since
-                # this daemon's ADD, or it has them instead of the pod that failed.
+                # Leave existing addresses alone in two cases. After a failed ADD, another pod may be using
+                # them. After a restart, they may already be correct, and a pod on another node may have taken
+                # them over since.
                 if written and (not outcome.addresses or (resumes and written == list(outcome.addresses))):
                     return
                 await write_status(self._client, IPAM_CLAIMS, item, _status(item, outcome))

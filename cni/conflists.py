@@ -46,7 +46,7 @@ class NetworkKind(StrEnum):
 
 
 STANDARD_PLUGINS: Mapping[NetworkKind, Sequence[str]] = {
-    # Released versions of the command install no plugins for the bridge, whose users already have them.
+    # This kind has never installed plugins, because hosts that use a bridge already have them.
     NetworkKind.BRIDGE: (),
     # Runtimes call `loopback` for every pod, whatever the configuration.
     NetworkKind.ROUTED: ("loopback", "portmap", "ptp"),
@@ -70,9 +70,10 @@ class Example(NamedTuple):
     """The MTU of the pods' interfaces in bytes, or None for the plugin's default."""
     offers_1_1: bool = False
     """
-    Whether runtimes may use CNI 1.1.0, which adds GC and STATUS, with a `veth` network.
+    Whether a `veth` network lets runtimes use CNI 1.1.0, which adds the commands GC and STATUS.
 
-    The risk is that a node is not ready while STATUS fails, and Kubernetes then evicts its running pods.
+    This is off by default, because a node is not ready while STATUS fails, and Kubernetes then evicts its
+    running pods.
     """
 
     def document(self) -> dict[str, Any]:
@@ -113,9 +114,9 @@ def read_example(content: bytes) -> Example | None:
     """
     Returns the example that a file contains, or None if no release writes exactly this content.
 
-    COMPAT(0.2.0, stored): that release offered CNI 1.1.0 by default. Its file is treated as not offering
-    1.1.0, so that an upgrade withdraws the offer. Only the order of the keys distinguishes that file from one
-    in which the operator requested the offer.
+    COMPAT(0.2.0, stored): that release enabled CNI 1.1.0 by default. Its file is returned with `offers_1_1`
+    unset, so that an upgrade disables that version again. Only the order of the keys distinguishes that file
+    from one in which the operator has enabled the version on purpose.
     """
     try:
         main = json.loads(content)["plugins"][0]

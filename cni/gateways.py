@@ -42,7 +42,12 @@ def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
 
 
 def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
-    """Returns whether a gateway may be just the pool's default, while the configured range has none."""
+    """
+    Returns whether an address's gateway might have to be left out of the result.
+
+    That is the case if the configured range has no gateway, and the pool's gateway is the first address of
+    the subnet, and so may be merely a default. `without_default_gateways` makes the final decision.
+    """
     if ipam.needs_gateways or given.gateway is None:
         return False
     configured = ipam.link_settings(given.family, given.range.start)
@@ -108,7 +113,8 @@ def check_gateways(ipam: Ipam, allocation: Allocation) -> None:
         CniError: code 7; the message identifies the address.
     """
     for assigned in allocation.client_addresses:
-        # A pool only reserves its gateway, so that a router can request it. So a static IP can match it.
+        # A pool's gateway is reserved instead of excluded, so that a router can request it. A pod that asks
+        # for that static IP would therefore get it too.
         if assigned.gateway == assigned.range.start:
             text = format_address(assigned.family, assigned.range.start)
             raise CniError(

@@ -2,7 +2,11 @@
 Parses the `ipam` block of a network configuration: the requested addresses, and settings for the result.
 
 Besides weaveipam's own keys, the block accepts those of the host-local, static and whereabouts plugins. The
-parsed block is translated into one `Want` for each address that the allocator must provide.
+parsed block is translated into one `Want`, the allocator's description of a requested address, for each
+address that the interface needs.
+
+As in host-local, a *range set* is a list of address ranges from which one address is allocated. Each range is
+a `Span` (see `cni.ranges`).
 
 Sources: the CNI specification 1.1.0, CONVENTIONS.md, and the documentation of those three plugins.
 """
@@ -132,7 +136,8 @@ class Ipam:
             )
         if not wants and self.pools:
             wants = [Want(pools=self.pools)]
-        # All nodes share the configuration, so it may list a pool for each rack.
+        # All nodes share the configuration, so it may list one pool for each rack. Each node should then
+        # prefer the pools that are meant for it.
         return tuple(replace(want, local_first=len(self.pools) > 1) for want in wants)
 
     def _wants_of_ranges(self, unused: list[tuple[Family, int]]) -> list[Want]:

@@ -1,8 +1,9 @@
 """
 Stores on disk which prefixes `weaveipam routes` was routing when it was last ready.
 
-Pods also start while that process restarts, and before it is ready after a reboot. The process cannot store
-this state itself, because it writes only to `/run`.
+The CNI plugin prefers pools whose addresses are routed. But pods also start while the routes process is
+restarting, or before it is ready after a reboot, and the plugin then relies on this copy of its state. The
+process cannot store the copy itself, because it writes only to `/run`, which a reboot empties.
 """
 
 from __future__ import annotations

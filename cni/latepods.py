@@ -1,8 +1,14 @@
 """
-Writes warning events for pods that received different addresses than they should have.
+Writes Kubernetes warning events for pods that did not get the addresses that they should have.
 
-This happens if the API server did not describe the pod in time for its ADD (a *late* pod), so that its labels
-and annotations were ignored, or if a sticky name could not keep its previous addresses.
+There are two causes:
+
+- The API server did not return the pod in time for its ADD, so the pod's labels and annotations were ignored.
+  Such a pod is called *late*. It only gets a warning if they would have made a difference.
+- The pod has sticky addresses, which it should get again each time it is recreated, but they were no longer
+  available.
+
+The API server may be down at that moment, so the warnings are queued until it responds.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
 """
-Compares this node's allocations with the pods that the API server lists for the node.
+Compares this node's allocations with the Pod objects that the API server lists for the node.
 
-The comparison finds allocations whose pods have been deleted, and pods that use an address without an
-allocation. The cached pods may be outdated, so a mismatch is confirmed against a fresh list from the API
-server.
+The comparison finds two kinds of mismatch:
+
+- An *orphan* is an allocation whose pod has been deleted, so its addresses may have leaked.
+- An *unallocated pod* uses an address that is not allocated to it, so another pod could get that address too.
+
+The cached pods may be outdated, so a mismatch is confirmed against a fresh list from the API server.
 """
 
 from __future__ import annotations

@@ -28,7 +28,12 @@ from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.tasks import run_in_background
 
 SETTLED_S = 10.0
-"""Seconds after startup by which spooled deletions have been replayed, and runtimes have usually called."""
+"""
+Seconds between startup and the first check for leaks.
+
+By then, the DEL calls that were queued while the daemon was down have been replayed, and a runtime has
+usually made its first call.
+"""
 
 
 def create_plugin(  # noqa: PLR0913 - most arguments are optional
@@ -158,7 +163,9 @@ class BootTracker:
                 )
 
     async def record(self) -> None:
-        """Records this boot for pods that were imported since `begin`, so that a reboot releases them too."""
+        """
+        Tags allocations that have no boot ID, such as imported ones, so that a reboot releases them too.
+        """
         await self.begin()
         if self._boot:
             await self._ask(Collect(CNI, (), network=None, boot=self._boot))

@@ -1,8 +1,9 @@
 """
-Ensures that a pod on the pod network gets only addresses that `weaveipam routes` routes.
+Ensures that a pod on the pod network gets only addresses that other nodes can reach.
 
-That process publishes its routed prefixes in a state file. The plugin uses the state to steer the choice of
-pools, to wait for the routes of a new pool, and to reject addresses that would be unreachable.
+The `weaveipam routes` process sets up the routes between nodes, but not necessarily for every pool. It
+publishes the prefixes that it routes in a state file. The plugin uses that state in three ways: to prefer
+routed pools, to wait until a new pool is routed, and to reject addresses that would be unreachable.
 """
 
 from __future__ import annotations
@@ -37,7 +38,9 @@ def routes_of(network: Network) -> State | None:
 
 
 def last_known(network: Network, state: State | None, last: LastRoutes | None) -> State | None:
-    """Returns `state`, the result of `routes_of`, or if that is None, the last state that was ready."""
+    """
+    Returns the current `state` of `weaveipam routes` or, if that is None, the last state that was stored.
+    """
     if last is None or not _needs_routes(network):
         return state
     last.refresh()
@@ -45,7 +48,11 @@ def last_known(network: Network, state: State | None, last: LastRoutes | None) -
 
 
 def routed_by(state: State | None) -> tuple[tuple[Family, Range], ...]:
-    """Returns the routed ranges, for `Allocate.routed`. Without a state, the result is empty, meaning all."""
+    """
+    Returns the routed ranges, for `Allocate.routed`.
+
+    Without a state, the result is empty, which the allocator interprets as no restriction.
+    """
     return () if state is None else _routed_ranges(state.prefixes)
 
 
@@ -93,7 +100,11 @@ def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
 
 
 def _needs_routes(network: Network) -> bool:
-    """Returns whether the type is `ptp`, which includes our main plugin (`ask_as_ptp` in `request.c`)."""
+    """
+    Returns whether a network's pods depend on routes between nodes, which is the case for the type `ptp`.
+
+    Our own main plugin also uses that type in its calls (see `ask_as_ptp` in `native/request.c`).
+    """
     return bool(network.document.get("type") == "ptp")
 
 

@@ -1,10 +1,12 @@
 """
-Replays the DEL calls that the CNI binary spooled while the daemon was down.
+Replays the DEL calls that the CNI binary queued on disk while the daemon was down.
 
-Each deletion is a file that contains the request. It is named `<nanoseconds>-<process>.del`, so that the
-names sort by time. Files that end in `.tmp` are still being written, and files that end in `.bad` cannot be
-replayed. A file is removed after it has been replayed. If the daemon is killed in between, the deletion is
-repeated, which is harmless.
+The binary does not fail a DEL if it cannot reach the daemon. It writes the request to a directory, the
+*spool*, and reports success.
+
+Each deletion is a file named `<nanoseconds>-<process>.del`, so that the names sort by time. Files that end in
+`.tmp` are still being written, and files that end in `.bad` cannot be replayed. A file is removed after it
+has been replayed. If the daemon is killed in between, the deletion is repeated, which is harmless.
 
 The files must be on disk, because a reboot empties `/run`. The binary knows the socket's path but not the
 data directory, so the daemon creates a symlink named `spool` beside the socket, which points to a directory

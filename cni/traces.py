@@ -59,7 +59,9 @@ class Evidence(NamedTuple):
 
     names: frozenset[str]
     """
-    The file names of all cached results. Empty if their directory is empty or unreadable, and so no evidence.
+    The file names of all cached results.
+
+    If the set is empty, the directory is empty or unreadable, and the absence of a result proves nothing.
     """
     fresh: Mapping[str, Cached]
     """The cached results that were not known before this scan, by file name."""

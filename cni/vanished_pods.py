@@ -104,7 +104,12 @@ class VanishedPodDetector:
         self._seen_namespaces: frozenset[str] = frozenset()
         """The paths of the network namespaces that existed in an earlier check."""
         self._ended, self._gone = ConsecutiveMatches(), ConsecutiveMatches()
-        """The keys whose container and Pod object are both gone, and all keys that appear to be leaked."""
+        """
+        The trackers for allocations that can be released, and for allocations that are reported as leaks.
+
+        An allocation can be released if its container and its Pod object are both gone. A report needs less
+        evidence.
+        """
         self._has_reported = False
         """Whether the last `ReportPodMismatches` listed anything, so that an empty one must clear it."""
 
@@ -193,7 +198,8 @@ class VanishedPodDetector:
         Returns whether a container has terminated, or None if its traces on the host are inconclusive.
 
         A container has terminated if it has no cached result and its network namespace has disappeared. If
-        that namespace was never seen, every namespace on the host must belong to another container.
+        that namespace was never seen, its absence proves nothing. The container then counts as terminated
+        only if every namespace on the host is known to belong to another container.
         """
         attachment_id = attachment_of(key)
         assert attachment_id is not None, "these are keys of attachments"
@@ -231,7 +237,8 @@ class VanishedPodDetector:
         else:
             attachment.missing += 1
         if evidence.names and name not in evidence.names and not attachment.seen:
-            del self._attachments[name]  # no further check can change the result
+            # Without a namespace that was ever seen, no later check could prove a leak.
+            del self._attachments[name]
 
     async def _release(self, name: str, attachment: SeenAttachment) -> None:
         """Releases the addresses of a missing attachment. Most had a normal DEL, and so have none left."""

@@ -57,7 +57,9 @@ class AdvertisedEndpoint:
         self._is_configured = advertise is not None or not host.is_unspecified
         self._can_be_missing = advertise is None
         self._is_routed = False
-        """Whether the address came from `NODE_ADDRESS` or the routing table, so none is better."""
+        """
+        Whether the address came from `NODE_ADDRESS` or the routing table. If not, it is only a fallback.
+        """
         self.join = join
         """The peers to join. A configuration reload can replace them."""
         self.is_service_address: Callable[[str], bool] = lambda _: False

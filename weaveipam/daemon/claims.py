@@ -1,9 +1,13 @@
 """
-Executes the claims of `weaveipam backup restore`, which another member may have forwarded to this daemon.
+Recreates allocations on this daemon for `weaveipam backup restore`.
 
-A claim is a request to recreate one allocation from a backup. The node hands claims to the daemon instead of
-executing them itself. They must take the same path as requests from local clients, because the first use of a
-Service pool requires a call to the API server.
+A *claim* is a request to recreate one allocation from a backup. A restore can be started on any member, which
+forwards the claims to the member that is to hold the allocations.
+
+Forwarded claims arrive at the node (the I/O-free state machine in `weaveipam.core`), but the node does not
+execute them itself. The first allocation from a Service pool requires a call to the API server, which the
+node cannot make. So it hands the claims to the `ClaimWorker`, which submits them like the requests of any
+local client.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.errors import RequestError
 
 CLAIM_WAIT_S = 15.0
-"""Seconds that a claim may wait for the owner of its addresses and for the electors."""
+"""Seconds that a claim may wait for other daemons to transfer its addresses and to replicate it."""
 DRY_RUN_WAIT_S = 2.0
 
 

@@ -1,9 +1,15 @@
 """
-Stores a large cluster configuration incrementally, so that a decision only writes what it changes.
+Stores a large cluster configuration incrementally, so that a small change causes only a small write.
 
-The node writes and reads a single `ConfigRecord`. The store keeps the last complete record, plus *parts*: one
-record for each pool and network that has changed since, and a `ConfigHead` with all remaining fields. When
-the store is closed, it folds the parts back into a complete record.
+The configuration contains every pool and network. With thousands of pools, rewriting all of it whenever one
+pool changes would be slow. The node still writes and reads a single `ConfigRecord`, but the store translates
+that record into:
+
+- the *whole* record, which is the last complete `ConfigRecord` that was written, and
+- the *parts*, which are one record for each pool and network that has changed since then, and a `ConfigHead`
+  with all remaining fields of the configuration.
+
+When the store is closed, it folds the parts back into a whole record.
 
 An older release that does not support parts refuses to start, and leaves the store unchanged. To allow a
 downgrade, no parts are written while such a daemon is a member, and none remain after a clean shutdown.
@@ -63,7 +69,8 @@ class StoredConfig:
     def write(self, config: ClusterConfig | None) -> ConfigWrite:
         """Returns the changes that store `config`, as parts if that is allowed and the config is large."""
         whole, current = self.whole, self.current
-        # `by_majority` also shows that all members run a release that supports parts.
+        # Parts require `by_majority`, because that flag is only set once all members run a release that
+        # supports them.
         if whole is None or current is None or config is None or not config.by_majority or _is_small(config):
             return self.write_whole(config)
         head = ConfigHead(replace(config, pools=(), networks=()))

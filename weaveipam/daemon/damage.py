@@ -80,12 +80,12 @@ class Damage:
 
 
 def write_summary(aside: Path, damage: Damage) -> None:
-    """Writes the summary for the damaged store that is, or will be, at `aside`. Raises OSError."""
+    """Writes the summary for the damaged store that is, or will be, at `damaged_store`. Raises OSError."""
     files.replace(_summary_path(aside), json.dumps(asdict(damage)).encode() + b"\n", 0o600)
 
 
 def read_summary(aside: Path) -> Damage | None:
-    """Returns the summary for the damaged store at `aside`, or None if it is missing or unreadable."""
+    """Returns the summary for a damaged store, or None if the summary is missing or unreadable."""
     try:
         stored = json.loads(_summary_path(aside).read_bytes())
         lost = None if stored["lost"] is None else int(stored["lost"])
@@ -103,7 +103,12 @@ class LossLog:
         """Losses that could not be written to disk yet, by kind."""
 
     def add(self, losses: Iterable[Loss]) -> None:
-        """Durably records losses. If the write fails, `problems` still reports them and retries it."""
+        """
+        Durably records losses.
+
+        If the write fails, the losses stay in memory. `problems` then still reports them, and retries the
+        write.
+        """
         subjects: dict[LossKind, list[str]] = {}
         for loss in losses:
             subjects.setdefault(loss.kind, []).append(loss.subject)

@@ -110,7 +110,11 @@ class RecentEvents:
         self.last_id = 0
         """The ID of the latest event, or 0 if there has been none."""
         self._is_ready = False
-        """Whether the daemon has been ready. Until then, `member-joined` also fires for old members."""
+        """
+        Whether the daemon has become ready since it started.
+
+        Until then, the node also reports `member-joined` for existing members, so those reports are skipped.
+        """
         self.ended = False
         """Whether the daemon is stopping, so that no more events will be added."""
 

@@ -70,7 +70,12 @@ class Historian:
             self._unwritten.append(entry)
 
     def read(self, effect: ReadHistory) -> asyncio.Future[HistoryRead]:
-        """Starts a query. Its result includes exactly the ended allocations that were recorded so far."""
+        """
+        Starts a query of the history in the background.
+
+        Buffered entries are written first, so that the result includes every allocation that has ended so
+        far.
+        """
         if self._unwritten:
             self._write()
         return self._loop.run_in_executor(self._thread, self._read, effect)

@@ -2,8 +2,12 @@
 Stores this daemon's ended allocations in an SQLite file next to the store.
 
 The history has its own file so that it can be deleted at any time, and so that damage to it cannot lose a
-live allocation. The table `entries` holds the allocations, and `terms` is a search index that maps address
-blocks and user names to entries. The only row of `complete` is the time since which no entry is missing.
+live allocation. The file has three tables:
+
+- `entries` holds the ended allocations.
+- `terms` is a search index. It maps each address block, and each name of a key, pod, Service or container, to
+  the entries that mention it.
+- `complete` has a single row, with the time since which no entry has been lost or deleted.
 """
 
 from __future__ import annotations
@@ -42,7 +46,11 @@ CREATE INDEX IF NOT EXISTS terms_by_id ON terms (id);
 CREATE TABLE IF NOT EXISTS complete (since INTEGER);
 """
 _DATABASE_SHARE, _WAL_SHARE = 0.88, 0.04
-"""The fractions of the size limit for the database, and for its WAL before the next commit."""
+"""
+The fractions of the size limit that the database and its write-ahead log (WAL) may use.
+
+The remainder is headroom for the pages that the next commit adds to the WAL.
+"""
 _ENTRIES_PER_MB = 2
 """The entries per commit, for each MB of the size limit. Each entry can add five pages to the WAL."""
 

@@ -32,7 +32,11 @@ class _Address(NamedTuple):
     is_usable: bool
     """Whether other hosts on the link can be expected to reach the address."""
     is_probe_address: bool = False
-    """Whether it looks like a probe address of `check --network`. IPv4 never uses those as a source."""
+    """
+    Whether the address looks like one that `weaveipam check --network` adds temporarily to send probes.
+
+    Only IPv6 needs this flag, because the kernel never chooses an IPv4 probe address as a source address.
+    """
 
 
 def is_local_address(host: str) -> bool:

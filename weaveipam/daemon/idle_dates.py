@@ -1,11 +1,12 @@
 """
-Migrates the timestamps of idle sticky names at startup.
+Repairs, at startup, the timestamps that older releases stored for unused sticky names.
 
-A sticky name keeps its addresses after a release, and is *idle* until a client uses it again.
+A *sticky name* keeps its addresses after a release, so that the next client with that name gets them again.
+In between, the name is *idle*, and `weaveipam idle-names --older-than` can free it by age.
 
 COMPAT(0.3.0, stored): that release and 0.2.0 may have stored the time at which a name's last use started
 instead of the time at which it ended (see `IDLE_LABEL`). The real end is unknown, but it cannot be later than
-now. So the idle time of such a name restarts now, and `idle-names --older-than` never frees it too early.
+now. So such a name is recorded as idle since now, which ensures that it is never freed too early.
 """
 
 from __future__ import annotations

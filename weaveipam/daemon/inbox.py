@@ -25,7 +25,12 @@ PACKETS_MAX = 4096
 BYTES_MAX = 4 * STREAM_BYTES_MAX
 """The limits on the number and total size of queued packets. The newest packet is always kept."""
 WAIT_MAX_S = 1.0
-"""Seconds after which a queued packet is dropped. One batch is exempt, so a slow disk alone loses none."""
+"""
+Seconds after which a queued packet is stale, and is dropped.
+
+Stale packets are only dropped while the queue is longer than one batch. A slow disk can delay even a short
+queue for this long, and that alone must not cause packet loss.
+"""
 
 
 def _loop_time() -> float:

@@ -15,11 +15,11 @@ _NO_CA_CERTIFICATES = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull}
 @contextmanager
 def lean_imports() -> Iterator[None]:
     """
-    Makes the daemon's imports use 4 MiB less memory and 20% less CPU time, during which new pods wait.
+    Speeds up the daemon's imports, because new pods have to wait until the daemon has started.
 
-    It prevents structlog from importing rich to format stack traces, because the daemon logs them as plain
-    text. It also prevents aiohttp from loading all of the host's CA certificates twice, because the daemon
-    only trusts CAs that it specifies explicitly.
+    This saves 4 MiB of memory and 20% of the CPU time. It prevents structlog from importing rich to format
+    stack traces, because the daemon logs them as plain text. It also prevents aiohttp from loading all of the
+    host's CA certificates twice, because the daemon only trusts CAs that it specifies explicitly.
     """
     hides_rich = "rich" not in sys.modules
     before = {name: os.environ.get(name) for name in _NO_CA_CERTIFICATES}

@@ -59,10 +59,15 @@ class ApiSources(NamedTuple):
     pool_changes: RecentPools
     find: Find
     netbox: NetBoxReport
+    """The latest report from `weaveipam netbox sync`."""
     audit: Audit
 
     def attach(self, app: web.Application) -> None:
-        """Makes the sources available to the routes of an application."""
+        """
+        Makes the sources available to the routes of an application.
+
+        `netbox` is not attached. Its route exists only on the Unix socket, and gets the report directly.
+        """
         app[WAIT_FOR_BATCH], app[ANNOUNCEMENTS] = self.wait_for_batch, self.announcements
         app[CHANGES], app[POOL_CHANGES] = self.changes, self.pool_changes
         app[FIND], app[AUDIT] = self.find, self.audit

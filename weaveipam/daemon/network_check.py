@@ -1,12 +1,16 @@
 """
 Runs the network inspections of `weaveipam check`, and reports their results to the node.
 
-The daemon has no Linux capabilities, so it cannot inspect the host's network itself. It queries the routes
-process instead, over a Unix socket next to its own, with one line of JSON in each direction. The socket file
-remains when that process exits, which shows that this node is supposed to run one.
+The daemon has no Linux capabilities, so it cannot inspect the host's network itself. It queries the
+`weaveipam routes` process instead, over a Unix socket next to its own, with one line of JSON in each
+direction. The socket file remains when that process exits, which shows that this node is supposed to run one.
 
-An inspection's `Depth` determines how much work it does, from returning cached findings to sending probe
-packets to other nodes.
+An inspection's `Depth` determines how much work it does:
+
+- `LAST` only fetches the findings of the previous inspection.
+- `HOST` inspects this host's network configuration again.
+- `ADDRESSES` obtains the addresses at which other nodes can probe this one.
+- `PACKETS` also sends probe packets to other nodes.
 """
 
 from __future__ import annotations

@@ -112,7 +112,12 @@ async def _fetch_report(ask: Ask, query: GetReport) -> Response:
 
 
 async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
-    """Fetches all pages of each member's report. A member that omits a page counts as unreachable."""
+    """
+    Fetches all pages of each member's report.
+
+    A member that stops responding before its last page is listed as unreachable, and its other pages are
+    dropped.
+    """
     pages: dict[Peer, list[MemberReport]] = {}
     done: list[MemberResponse] = []
     silent = {}

@@ -1,9 +1,10 @@
 """
 Chooses which records of a damaged store are carried over to its replacement.
 
-The replacement always gets a new identity, because the old identity may have lost a vote or a transfer. It
-keeps the same records as any other identity change (see `weaveipam.core.forming.new_identity`), most
-importantly the allocations.
+`salvage` reads whatever rows it can, and this module decides which of them are safe to use. The lost rows may
+include a vote, or the record that this daemon gave addresses away. The daemon could then contradict what it
+has told others, so it always continues under a new identity. It keeps the same records as after any other
+identity change (see `weaveipam.core.forming.new_identity`), most importantly the allocations.
 """
 
 from __future__ import annotations
@@ -45,7 +46,11 @@ _PAGE_RECORDS_MAX = 100
 
 _CONFIG = (ConfigRecord, ConfigHead, ConfigPool, ConfigNetwork)
 _NAMES = (StoredName, EndedName, NamesListed)
-"""An elector's records of sticky names. In a single-node cluster, they are the only copy of unused names."""
+"""
+The records with which an elector stores sticky names.
+
+In a single-node cluster, they are the only copy of the names that no client currently uses.
+"""
 
 _UNRELATED_KINDS = frozenset(
     b"Acquaintance Admitted Adopting Cooled Departing EndedName Identity Leased Lent Noted OnRoster".split()
@@ -107,7 +112,8 @@ def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
         else:
             lost.append((record.record_key.kind.encode(),))  # the row is stale, or its identity is damaged
     if salvage.unread_pages or any(not row or row[0] == b"StoredName" for row in lost):
-        intact.pop(NamesListed(0).record_key, None)  # a partial list must not supersede other replicas
+        # This record states that the stored names are complete, which may no longer be true.
+        intact.pop(NamesListed(0).record_key, None)
     found = list(intact.values())
     is_complete = not salvage.unread_pages and all(row and row[0] in _UNRELATED_KINDS for row in lost)
     records = (
@@ -177,9 +183,10 @@ def _member_names(records: Iterable[Record]) -> set[str]:
 
 def _allocations(records: Sequence[Record]) -> list[Leased]:
     """
-    Returns the allocations to keep, skipping any whose key or addresses are already taken.
+    Returns the allocations to keep, skipping any whose key or addresses duplicate an earlier one.
 
-    Allocations in unacknowledged grants return to this daemon, as they do in `Donor.cancel_grants`.
+    If the daemon was transferring allocations to another daemon that never acknowledged them, it takes them
+    back, as it does in `Donor.cancel_grants`.
     """
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]

@@ -26,7 +26,11 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 
 EXHAUSTED_S = 10.0
-"""Seconds after which even one rejection for a full range is reported, because a typo cannot cause it."""
+"""
+Seconds after which even a single rejection is reported if the requested range was full.
+
+Other rejections must repeat first, because a single one may just be a mistyped command.
+"""
 REPEATED_S, REPEATED_MIN = 30.0, 3
 """Other rejections are reported once they span this many seconds and have occurred this many times."""
 FORGET_S = 60.0
@@ -36,7 +40,10 @@ GROUPS_MAX = CLIENTS_MAX = 100
 
 _REPORTED_ELSEWHERE = (CNI, NODE, "service/", "claim/")
 """
-Key prefixes to ignore. The CNI server tracks whole calls, and other processes report their own findings.
+The prefixes of the allocation keys that `note_response` ignores.
+
+The CNI server records whole CNI calls instead, and the other clients with these keys report their own
+findings.
 """
 _NAME_CHARACTERS_MAX, _MESSAGE_CHARACTERS_MAX = 150, 600
 

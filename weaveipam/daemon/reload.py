@@ -161,8 +161,8 @@ class Reloader:
         before, after = self.running, applied_to(self.running, new_config, accepted)
         if cluster_pools is not None:
             self._edited |= edited_pools(before, new_config)
-        # Remember the previous pool definitions now, so that a pool that was removed from the file is still
-        # recognized as removed if this reload is cancelled or rejected.
+        # Keep the previous definitions of all pools until the changes are decided. If this reload is
+        # cancelled or rejected, the next one can then still tell what has changed in the file.
         self.running = with_former_tables(after, before, [pool.name for pool in new_config.pools])
         self.restart = reload_plan.restart
         self.on_change(self.running)
@@ -212,10 +212,12 @@ class Reloader:
         self, outcomes: Sequence[PoolOutcome], cluster_pools: Sequence[Pool], wait_s: float
     ) -> list[PoolOutcome]:
         """
-        Has a quorum confirm each edited pool that seems to be unchanged, and returns the updated outcomes.
+        Confirms with the cluster that pools which seem to need no change are really up to date.
 
-        This daemon may have missed a decision, so its own copy of a pool may be outdated. Pools that were not
-        edited in the file need no quorum.
+        If a pool was edited in the file and already matches this daemon's copy, that copy may be outdated,
+        because the daemon may have missed a decision. So a change without effect is proposed, which needs a
+        quorum. Pools that were not edited need no confirmation. Returns `outcomes`, with failed confirmations
+        marked as refused.
         """
         clock = asyncio.get_running_loop().time
         deadline, by_name = clock() + wait_s, {each.name: each for each in outcomes}

@@ -4,6 +4,10 @@ Reads the surviving rows of a damaged store by parsing its SQLite pages directly
 SQLite stops at the first damaged page, and cannot open a file with a damaged header. This reader skips
 whatever it cannot parse, and never writes. It does not verify rows, because each record has its own digest.
 
+It first walks the B-tree of the `records` table from its root, and then scans the pages that the walk did not
+reach. The main risk is to resurrect deleted rows, which remain in the pages on SQLite's *freelist*. A page
+that is both in the tree and on the freelist is *doubtful*, because one of the two must be damaged.
+
 Source of all offsets and formulas: https://www.sqlite.org/fileformat2.html
 """
 

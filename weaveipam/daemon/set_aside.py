@@ -1,9 +1,12 @@
 """
 Moves a daemon's state into a subdirectory of its data directory, so that it starts as a new member.
 
-The files are moved into `set-aside`, which is renamed to `set-aside-1`, `set-aside-2` and so on once it has
-all of them. A daemon that finds `set-aside` at startup completes the move. So a crash never leaves half of
-the state in use, and an operator can request the move by creating that directory.
+This is called *setting the state aside*. It is needed if the state belongs to another node or cluster, as on
+a cloned disk. Nothing is deleted, so an operator can still examine the files.
+
+The files are moved into the directory `set-aside`, which is renamed to `set-aside-1`, `set-aside-2` and so on
+once it has all of them. A daemon that finds `set-aside` at startup completes the move. So a crash never
+leaves half of the state in use, and an operator can request the move by creating that directory.
 """
 
 from __future__ import annotations

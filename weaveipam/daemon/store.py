@@ -1,17 +1,18 @@
 """
 Persists the daemon's records in one SQLite file in WAL mode.
 
-The whole store is read once, when it is opened. A damaged store is not repaired. It is renamed so that an
-operator can examine it, and is replaced by a new store with its intact allocations (see `recovery`). If
-another release has written the store in an unsupported format, the store is left unchanged and the daemon
-does not start.
+The whole store is read once, when it is opened. A write has one of two durabilities: PROCESS survives a crash
+of the daemon, and HOST also survives a power failure. A large `ConfigRecord` is stored in parts; see
+`config_parts`.
 
-Records of `OPTIONAL_KINDS` are kept in a second table, in which a release skips the kinds that it does not
-know. Such a release cannot delete those records when it takes a new identity. So each row is tagged with an
-identity, and is valid only while the store has that identity.
+A damaged store is not repaired. It is *set aside*, that is, renamed so that an operator can examine it, and
+is replaced by a new store with its intact allocations (see `recovery`). If another release has written the
+store in an unsupported format, the store is left unchanged and the daemon does not start.
 
-A large `ConfigRecord` is stored in parts; see `config_parts`. A write has one of two durabilities: PROCESS
-survives a crash of the daemon, and HOST also survives a power failure.
+*Optional* records (`OPTIONAL_KINDS`) are those that an older release may safely ignore after a downgrade.
+They are kept in a second table, in which a release skips the kinds that it does not know. If such a release
+takes a new identity, it leaves those records behind, although they describe the old identity. So each row is
+tagged with an identity, and is valid only while the store has that identity.
 """
 
 from __future__ import annotations

@@ -105,8 +105,8 @@ class StreamLimits:
     """
     The most new connections from one host in a quarter of a second.
 
-    A host that exceeds the limit is blocked for a second. Every `READ_AHEAD_BYTES` of a packet that could not
-    be decrypted count as one connection.
+    A host that exceeds the limit is blocked for a second. Sending garbage counts against the same limit: a
+    packet that cannot be decrypted counts as one connection for every `READ_AHEAD_BYTES` of its size.
     """
     incoming_host_bytes_max: int = STREAM_BYTES_MAX
     """The share of `incoming_bytes_max` that one host may use."""

@@ -59,7 +59,11 @@ def encoded_response(
     watched: Sequence[responses.WatchedLink] = (),
     calico: Sequence[responses.CalicoDetection] = (),
 ) -> EncodedResponse:
-    """Serializes a response with these fields. `addresses` is None if the addresses are not known yet."""
+    """
+    Serializes a response to `/v1/announcements`. `responses.Announcements` describes the fields.
+
+    `addresses` is None if the daemon does not know the Service addresses yet.
+    """
     document: responses.Announcements = {
         "version": "",
         "name": name,

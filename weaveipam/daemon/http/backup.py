@@ -1,8 +1,10 @@
 """
 The internal routes that `weaveipam backup` uses.
 
-One route restores allocations on any member. The other lists a member's durable allocations and sticky names
-from their replicas on the electors, so that a backup can include a member that is down.
+`/v1/cluster/restore` recreates allocations from a backup on any member.
+
+`/v1/cluster/replicas` lets a backup include a member that is down. Each member replicates its durable
+allocations and sticky names to the electors (the voting members), so this route reads the copies there.
 """
 
 from __future__ import annotations
@@ -64,6 +66,8 @@ async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Respon
 
 
 async def _replicas(ask: Ask, _request: web.Request, params: Fields) -> web.StreamResponse:
+    # Each holder may have missed some updates, so their copies are merged, in chunks to let other clients
+    # run.
     node, merged = params["node"], NameStore()
     for _ in merged.merge(await _fetch_from_quorum(ask, node, params["wait"]), PAGE):
         await yield_to_clients()
@@ -76,10 +80,11 @@ async def _replicas(ask: Ask, _request: web.Request, params: Fields) -> web.Stre
 
 async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[NameList]:
     """
-    Fetches the replicas of a member's records from a quorum of the electors.
+    Fetches the replicas of a member's records from enough holders that none of the records can be missing.
 
-    If the member is an elector and there is at most one other elector, every other member must respond
-    instead.
+    Normally, that is a majority of the electors. But if the member is itself an elector and there is at most
+    one other elector, its replicas may be on a member that is not an elector. Only the member itself knows
+    which one that is, so every other member must then respond.
 
     Raises:
         NodeRefusalError: too few members have responded.
@@ -88,7 +93,7 @@ async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[Nam
     holders, others = electors, [peer for peer in electors if peer.name != node]
     # True if the member is itself an elector, and at most one other elector exists.
     needs_all = len(others) < len(electors) and not others[1:]
-    if needs_all:  # the second copy may be on a standby member, which only the elector can identify
+    if needs_all:
         # Without a query, no member is contacted, so all of them are listed as `silent`.
         members = (await expect_response(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)

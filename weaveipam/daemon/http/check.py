@@ -43,10 +43,11 @@ async def _check(ask: Ask, request: web.Request, _query: Fields) -> web.Response
 
 def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:
     """
-    Adds the cluster-wide findings to the node's own problems.
+    Adds the findings from Kubernetes to the problems that the node itself reports, without duplicates.
 
-    A finding about unreachable members replaces the node's problems about them, and takes over their kind.
-    Findings that are only symptoms of one of the node's problems are omitted.
+    Both sources can report unreachable members. The Kubernetes finding is more specific, so it replaces the
+    node's problems about those members, but is reported under the same `kind` as they were. Findings that are
+    only symptoms of one of the node's problems are omitted.
     """
     # `SILENT_KINDS` are the kinds of problems that the node reports for unreachable members.
     kind = next((problem.kind for problem in check.problems if problem.kind in SILENT_KINDS), OWNER_AWAY)

@@ -220,7 +220,13 @@ class _Handlers:
     async def _peers(
         self, node: str | None, *, everywhere: bool
     ) -> tuple[list[Peer], list[responses.SilentMember]]:
-        """Returns the members to query, and the dead or departed members that may still have allocations."""
+        """
+        Returns the members to query, and the dead or departed members that may still have allocations.
+
+        Args:
+            node: The only member to query, or None.
+            everywhere: Whether to query all members if `node` is None. Otherwise both lists are empty.
+        """
         if node is not None:
             return [Peer(node, 0)], []  # members are addressed by name, so the incarnation is ignored
         if not everywhere:
@@ -314,7 +320,12 @@ def _matches_search(allocation: responses.Allocation, text: str) -> bool:
 def _history_document(
     query: GetHistory, replies: MemberResponses, members: MemberList | None
 ) -> responses.History:
-    """Merges the members' histories, and keeps only the newest entries so that none is skipped in between."""
+    """
+    Merges the members' histories into one list, newest first.
+
+    Each member returns at most `ENDED_MAX` ended allocations. The merged list is truncated to the same
+    number, because beyond that point, entries of some members could be missing.
+    """
     found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
     entries.sort(key=lambda pair: (pair[0].until or FOREVER, pair[0].allocation.since), reverse=True)

@@ -406,7 +406,12 @@ def pool_documents(uses: Iterable[PoolUse]) -> list[responses.Pool]:
 
 
 def _without_names(run: Run) -> list[Run]:
-    """Returns the parts of a run outside `NAMES`, the internal range whose addresses represent names."""
+    """
+    Returns the parts of a run that are real IP addresses.
+
+    The ring also assigns owners to sticky names, by mapping each name to a pseudo-address in the range
+    `NAMES`. Clients must not see that range.
+    """
     return [run.clipped(part.start, part.stop) for part in subtract([Range(run.start, run.stop)], [NAMES])]
 
 

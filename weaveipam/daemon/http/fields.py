@@ -32,7 +32,12 @@ class Field(NamedTuple):
     """The definition of a field in a request body, or of a URL parameter."""
 
     description: str
-    """The user-facing documentation. If empty, the field only exists to be rejected with a clear message."""
+    """
+    The user-facing documentation.
+
+    A field without a description is undocumented. It is only declared so that a request that uses it gets a
+    more specific error than "unknown parameter".
+    """
     schema: Schema
     read: Callable[[Fields, str], Any]
     """Validates and converts the field's value. It is only called if the field is present."""
@@ -46,7 +51,7 @@ class Field(NamedTuple):
         return self._replace(description=description)
 
     def required(self, missing: str = "missing") -> Field:
-        """Returns a copy of the field that is required. `missing` is the error message."""
+        """Returns a copy of the field that is required, and is rejected with this message if it is absent."""
         return self._replace(missing=missing)
 
     def with_example(self, example: object) -> Field:

@@ -1,9 +1,12 @@
 """
-Restricts the allocations and releases of a named token to the pools in its scope.
+Restricts the allocations and releases of an API token to the pools that the token may use.
 
-Each request is rewritten before it reaches the node. An allocation request specifies only the token's pools,
-and a release request specifies the key together with its address. So the node rejects the release if the key
-has moved to another pool since it was checked. See `tokens` and `scopes` for named tokens and their scopes.
+An operator can create *named tokens* (see `tokens`), each with a *scope* that lists its pools (see `scopes`).
+The node knows nothing about tokens, so this module rewrites each request before it reaches the node:
+
+- An allocation request gets an explicit list of pools, all of which are in the scope.
+- A release request is checked against the current allocation, and then specifies both the key and the address
+  that was checked. If the key has moved to another pool in between, the node rejects the release.
 """
 
 from __future__ import annotations
@@ -84,7 +87,12 @@ class _Guard:
         return await self.ask(replace(request, wants=tuple(wants)))
 
     async def _restrict_want(self, want: Want, network: str) -> Want:
-        """Returns `want` with an explicit list of allowed pools, and without a selector or fallback."""
+        """
+        Restricts the request for one address to the token's pools.
+
+        The result lists the allowed pools explicitly, and has no selector or fallback that could choose
+        others.
+        """
         for name in want.pools:
             if name not in self.scope.pools:
                 raise self.scope.refusal(f"pool {name} is not allowed")

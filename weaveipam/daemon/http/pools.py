@@ -1,9 +1,11 @@
 """
 The routes that create, change and delete pools.
 
-Each change is proposed to the cluster together with the pool that it is based on, so that concurrent changes
-are detected. A pool's *hold* is a set of addresses that are withheld from allocation until a restore claims
-them.
+Each change is proposed to the cluster together with the version of the pool that it is based on, so that
+concurrent changes are detected.
+
+Besides its settings, a pool can have a *hold*. This is a set of addresses that `weaveipam backup restore` is
+about to restore, and that must not be allocated to anyone else in the meantime.
 """
 
 from __future__ import annotations
@@ -40,9 +42,17 @@ from weaveipam.errors import RequestError
 HOLD = "hold"
 """The body field that replaces the pool's hold. It is not a setting, so other changes preserve the hold."""
 HELD_BLOCKS = "held_blocks"
-"""The body field that replaces `Pool.held_blocks`, with entries such as `node-1=10.42.0.0/27`."""
+"""
+The body field that replaces `Pool.held_blocks`, the blocks that a restore is keeping for specific nodes.
+
+An entry looks like `node-1=10.42.0.0/27`.
+"""
 BLOCK_ATTEMPTS_MAX = 3
-"""The most attempts to find a free block for a new pool. Others can take the block until the pool exists."""
+"""
+The most attempts to create a pool from a free block of its parent pool.
+
+Finding a free block does not reserve it, so another client can allocate from it before the new pool exists.
+"""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -192,7 +202,12 @@ def _parse_held_block(text: str) -> HeldBlock:
 
 
 def _protect_hold(current: Pool, wanted: Pool | None) -> None:
-    """Rejects a change that shrinks the hold, such as one from a controller whose objects await a restore."""
+    """
+    Rejects a change that would accidentally remove addresses from the pool's hold.
+
+    A controller can request such a change if the Kubernetes objects that define the pool have not been
+    restored yet.
+    """
     if detail := why_hold_is_lost(current, wanted):
         raise NodeRefusalError(Refusal(Reason.IN_USE, detail))
 

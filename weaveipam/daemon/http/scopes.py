@@ -1,7 +1,9 @@
 """
 Defines which API operations named tokens and the web UI may use.
 
-The lists are allowlists, so a new operation is forbidden until it is added here.
+The Unix socket and the daemon's main token are unrestricted. Every other client has a `Scope`: it may read,
+and it may allocate and release only in the pools that its token lists. The sets below are allowlists, so a
+new operation is forbidden to those clients until it is added here.
 """
 
 from __future__ import annotations
@@ -57,7 +59,9 @@ ALLOCATING = frozenset(
 )
 """The operations for tokens that have pools. `pool_guard` restricts their requests to those pools."""
 WRITING_PARAMETER = "links"
-"""The URL parameter with which `get_announcements` stores a report, and so is no longer read-only."""
+"""
+The URL parameter that makes `get_announcements` store a report. It is forbidden, because that is a write.
+"""
 
 
 class ForbiddenError(WeaveipamError):

@@ -1,9 +1,11 @@
 """
 Discovers a daemon's peers through the API server, and forms the cluster if this daemon is the founder.
 
-`formation` describes how the daemons choose the founder, and its `FormationPlanner` decides what to do next.
-This module performs the planner's steps against the API server and the daemon's node (the I/O-free core), and
-reports what the daemon is waiting for.
+On a new installation, exactly one daemon, the *founder*, must form the cluster, and the others join it.
+`formation` describes how the daemons choose the founder through a ConfigMap, and its `FormationPlanner`
+decides what to do next. This module performs the planner's steps against the API server and the daemon's node
+(the I/O-free core). It also keeps the *wait reason* up to date, which is the text that tells operators why
+the daemon is not ready yet.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ PAUSE_S = 1.0
 POLLS_PER_S = 20.0
 """The limit on polling requests per second from all daemons together, which matters in a large cluster."""
 COMPLETE_S = 60.0
-"""Seconds for which the first formation waits for DaemonSet pods that have no address yet."""
+"""Seconds for which the first formation waits for DaemonSet pods that have no IP address yet."""
 RETRY_S = 8.0
 """The maximum backoff after an API server error, in seconds, for a daemon that has no cluster."""
 REVIEW_S = 60.0
@@ -91,7 +91,11 @@ REVIEW_S = 60.0
 The maximum backoff for a member, in seconds. A member also polls for a missing ConfigMap at this interval.
 """
 IDLE_S = 360.0
-"""Seconds between a member's checks that the entry names its cluster. It is scaled up beyond 60 members."""
+"""
+Seconds between a member's checks that the entry names its cluster.
+
+Beyond 60 members, the interval grows with their number, so that the load on the API server stays constant.
+"""
 CHECK_S = 10.0
 """Seconds between a member's checks of whether any other member is alive."""
 ALONE_S = 10.0
@@ -100,7 +104,7 @@ ALONE_MAX_S = 600.0
 """
 The maximum seconds between an isolated member's requests for the daemon list.
 
-The member waits half as long as it has been alone, because it may simply be the only node.
+The member may simply be the only node. So it backs off, by waiting half as long as it has been alone.
 """
 CONTACTED_MAX = 8
 """The number of randomly chosen daemons that a joining daemon contacts. The would-be founder contacts all."""

@@ -1,12 +1,14 @@
 """
 Prevents a daemon from using leftover state that belongs to another node or another cluster.
 
-`kubeadm reset` and disk clones both leave such state in the data directory. The check runs before the daemon
-opens any socket, so that no pod gets an address from that state, and no peer or Secret gets its key. An
-ordinary restart is recognized from the pod's token (see `origin`), and does not wait for the API server.
+A host keeps its data directory after `kubeadm reset`, and a cloned disk contains the data directory of the
+original host. A daemon that started from such state would allocate addresses for the wrong cluster, and could
+spread the wrong encryption key. So the state is checked before the daemon opens any socket. If it is left
+over, it is *set aside*, that is, moved into a subdirectory (see `weaveipam.daemon.set_aside`).
 
-This module collects the evidence, and `leftover_rules` decides what to do with the state. Leftover state is
-*set aside*, that is, moved into a subdirectory (see `weaveipam.daemon.set_aside`).
+The check compares the state's *origin*, which records where it was last used (see `origin`), with the current
+Kubernetes cluster. An ordinary restart is recognized from the pod's token alone, so it does not wait for the
+API server. This module collects the evidence, and `leftover_rules` decides what to do with the state.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ from weaveipam.kube.client import NAMESPACES, NODES, ApiError, Client, NotFoundE
 from weaveipam.kube.discovery import OBJECT, Discovery
 
 UNKNOWN_ORIGIN_S = 30.0
-"""Seconds that a daemon waits for an unreachable API server if nothing indicates that the host has moved."""
+"""Seconds to wait for an unreachable API server if the origin of the state is unknown."""
 
 
 class LeftoverCheck:
@@ -142,7 +144,8 @@ class LeftoverCheck:
         entry = await discovery.read_entry()
         kubernetes = (await client.get(NAMESPACES, namespace))["metadata"]["uid"]
         recorded, is_restart = self._recorded or Origin(), self._has_same_token()
-        # The Node counts too, because a reinstallation may have recreated the namespace.
+        # A reinstallation may have recreated the namespace, so an unchanged Node also proves that this is the
+        # same Kubernetes cluster.
         is_same = recorded.kubernetes == kubernetes or (is_restart and not recorded.kubernetes)
         is_same = is_same or await self._has_same_node(client)
         if not recorded.kubernetes:

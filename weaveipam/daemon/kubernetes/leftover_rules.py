@@ -1,17 +1,21 @@
 """
-Decides whether the state in a data directory may be used in this Kubernetes cluster.
+Decides whether the state in a daemon's data directory may be used in this Kubernetes cluster.
 
-A different cluster ID in the ConfigMap `weaveipam-cluster` does not prove that the state is left over. After
-an etcd restore, the ConfigMap can be the outdated side, and all daemons would then drop the allocations of
-running pods. So the state is set aside only on evidence that no restore can produce:
+The state records the ID of a weaveipam cluster, and so does the ConfigMap `weaveipam-cluster`. If the IDs
+differ, the state may be left over from an earlier installation, and should then be *set aside*: moved out of
+the way, so that the daemon starts as a new member.
+
+But different IDs alone prove nothing. After an etcd restore, it can be the ConfigMap that is outdated, and
+all daemons would then drop the allocations of running pods. So the state is set aside only on evidence that
+no restore can produce:
 
 - The state was last used in another Kubernetes cluster.
-- The ConfigMap records that the state's cluster has ended, and names its successor.
+- The ConfigMap records that the state's cluster has ended, and contains the ID of its successor.
 
 As a result, a rebuilt Kubernetes cluster starts a new weaveipam cluster with the pools of its own
-configuration. Without such evidence, the daemon resumes the cluster in its state if the ConfigMap names no
-cluster and no daemon is ready. It writes the ConfigMap before it serves requests, so hosts from two different
-clusters cannot both resume.
+configuration. Without such evidence, the daemon resumes the cluster in its state if the ConfigMap has no
+cluster ID and no daemon is ready. It writes its own ID into the ConfigMap before it serves requests, so hosts
+from two different clusters cannot both resume.
 
 This module performs no I/O.
 """

@@ -1,8 +1,11 @@
 """
-Detects that the kubelet reports a pod network address as the address of its node.
+Detects that the kubelet has mistaken an address of the pod network for the address of its node.
 
-weaveipam cannot hide the pod network addresses that it adds to a host. Talos would skip them if they had link
-scope, but then the kernel would also skip them when it masquerades traffic for kube-proxy.
+weaveipam adds some addresses from pod pools to the host itself. A kubelet that chooses its node's address
+automatically can pick one of them, and the API server then cannot reach the kubelet.
+
+This can only be reported, because weaveipam cannot hide those addresses. Talos would skip them if they had
+link scope, but then the kernel would also skip them when it masquerades traffic for kube-proxy.
 """
 
 from __future__ import annotations

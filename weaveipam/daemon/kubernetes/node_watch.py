@@ -58,8 +58,8 @@ class NodeWatch:
         self.on_change: Callable[[], None] = lambda: None
         """Called when `addresses`, `is_cordoned` or `calico` has changed."""
         self.retry_s = RETRY_S
-        # The list must not come from a stale cache, because only the first UID that is seen counts. This is
-        # cheap, because the API server reads only one object.
+        # Only the first UID that this watch sees is used, so the initial list must not come from a stale
+        # cache. A consistent list is cheap here, because the API server reads only one object.
         self._informer = Informer(
             client, Source(NODES, _reduce_node, fields=f"metadata.name={name}"), self._warn
         )
@@ -92,7 +92,8 @@ class NodeWatch:
         if (self.addresses, self.is_cordoned, self.calico) != state:
             self.addresses, self.is_cordoned, self.calico = state
             self.on_change()
-        if self._labels is None:  # only once, because a new Node gets new pods, and so a new process
+        # This is checked only once per process, because a recreated Node also gets a new daemon pod.
+        if self._labels is None:
             await self._join_if_new(node["metadata"]["uid"])
         if (labels := node["metadata"]["labels"]) != self._labels:
             self._labels = labels

@@ -40,7 +40,12 @@ WAIT_S = 2.0
 PAUSE_S = 0.1
 """Seconds before the first retry of a failed request. The delay doubles with each further retry."""
 REREAD_S = 5.0
-"""The age in seconds at which using a cached namespace also refreshes it, for the pod's next attempt."""
+"""
+The age in seconds beyond which a cached namespace is refreshed in the background when it is used.
+
+The current lookup still gets the cached copy. If the pod fails because of it, the pod's retry gets the new
+one.
+"""
 MIRRORED = "kubernetes.io/config.mirror"
 """
 The annotation that contains the UID that the kubelet assigns to a static pod.
@@ -143,7 +148,11 @@ class PodCache:
         """Called when `is_daemon_ready` or `calico_pods` has changed."""
         self._namespaces: dict[str, _CachedNamespace] = {}
         self._awaited: list[str] = []
-        """The namespace of each `find` in progress. It must stay cached, even if the watch lacks the pod."""
+        """
+        The namespaces that lookups in progress are waiting for.
+
+        They must not be evicted from the cache, even if the watch has not delivered any of their pods yet.
+        """
         self._prefetch_queue: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
         """The namespaces to prefetch, each with a time. One that was read since that time is skipped."""
         self._has_warned = False

@@ -1,10 +1,13 @@
 """
 Records which Node a daemon runs on, in the controller's ConfigMap `weaveipam-nodes`.
 
-The controller removes only daemons that it knows to run on a Node. Without this record, a node that appears
-and disappears before a controller has bound it to its daemon would look like a host outside Kubernetes. A
-daemon writes the record whenever its Node or its identity is new. A removed node that returns first gets a
-new Node, and then a new identity.
+When a Node is deleted, the controller removes its daemon from the cluster. But a cluster can also have
+members outside Kubernetes, which have no Node either, so the controller removes only daemons that it knows to
+have run on a Node. It could miss a Node that is created and deleted while no controller is running, so each
+daemon also registers itself.
+
+A daemon registers whenever its Node or its identity is new. Both cases are needed, because a removed host
+that returns first gets a new Node, and only afterwards a new identity.
 """
 
 from __future__ import annotations

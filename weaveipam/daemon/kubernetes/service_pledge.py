@@ -1,10 +1,17 @@
 """
-Keeps other clients out of Service pools until the controller can see that those pools are shared.
+Lets the controller assign Service addresses safely while the daemon that owns them is down.
 
-While a node is down, the controller assigns that node's addresses to Services without recording them at any
-daemon. This is safe only because every daemon has made a *pledge*: before it first allocates from a Service
-pool for any other client, it marks the pool as *shared* in the ledger, a ConfigMap, and waits until the pool
-has no unrecorded addresses. See `weaveipam.kube.service_ledger`.
+Normally, the controller allocates each Service address from the daemon that owns it. If that daemon is down,
+the controller assigns the address anyway, and allocates it later. That is safe only if the daemon cannot have
+given the same address to another client, such as a pod or a VM. This module is the daemon's side of the
+protocol that guarantees it (see `weaveipam.kube.service_ledger`):
+
+- The *ledger* is a ConfigMap that the daemons and the controller all write to.
+- An *unrecorded* address is one that a Service already has, but that is not allocated at any daemon yet. The
+  ledger lists these addresses.
+- A Service pool is *shared* if clients other than Services also allocate from it.
+- A *pledge* is a daemon's entry in the ledger. With it, the daemon promises not to serve another client from
+  a Service pool until it has marked the pool as shared, and the pool has no unrecorded addresses.
 """
 
 from __future__ import annotations
@@ -31,9 +38,9 @@ from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError
 from weaveipam.kube.service_ledger import NAME, Ledger, pledge_data, pledge_key, shared_data
 
 PAUSE_S = 0.5
-"""Minimum seconds between two reviews of the pledge, and between two attempts for a waiting client."""
+"""Minimum seconds between two updates of the pledge, and between two attempts for a waiting client."""
 RETRY_S = 10.0
-"""Seconds before a failed review is retried."""
+"""Seconds before a failed update of the pledge is retried."""
 REVIEW_S = 600.0
 """Seconds after which the pledge is published again, in case the ledger has been recreated."""
 TIMEOUT_MIN_S = 2.0
@@ -53,7 +60,12 @@ class ServicePledge:
         self._shared: frozenset[str] = frozenset()
         """The names of the Service pools from which other clients may allocate."""
         self._write_lock = asyncio.Lock()
-        """Serializes writes, so that no pledge omits a pool that was shared before the ledger existed."""
+        """
+        Serializes writes to the ledger.
+
+        A pool can become shared while the ledger does not exist yet. The lock ensures that a concurrent
+        pledge lists that pool.
+        """
         self._is_due = asyncio.Event()
         self._published: dict[str, str] = {}
         self._has_pledged = False
@@ -101,11 +113,12 @@ class ServicePledge:
 
     def _resume_sharing(self, names: set[str]) -> None:
         """
-        Admits other clients to pools that they already use, so that a restart needs no API server.
+        Treats pools in which other clients already have addresses as shared, without an API request.
 
-        This has no effect once this process has sent a pledge. From then on, such an allocation may be
-        inherited from a member that never marked its pool, and the controller may rely on the pledge, so the
-        ledger must be consulted.
+        This lets a restarted daemon serve those clients while the API server is down. It is only safe until
+        this process has sent a pledge, and does nothing afterwards. From then on, the controller may rely on
+        the pledge, and an existing allocation no longer proves that its pool was marked as shared, because it
+        may have been inherited from another member.
         """
         if not self._has_pledged:
             self._shared |= names
@@ -126,7 +139,7 @@ class ServicePledge:
             return unrecorded
 
     def wake(self) -> None:
-        """Schedules a review of the pledge."""
+        """Schedules an update of the pledge."""
         self._is_due.set()
 
     async def run(self) -> None:
@@ -151,8 +164,8 @@ class ServicePledge:
         # the previous one.
         if not isinstance(node, FormationStatus) or not (pools or self._has_pledged):
             return
-        # The node already rejects new requests from other clients for these pools, so this finds all their
-        # allocations.
+        # The node already rejects other clients in Service pools that are not shared, so no such allocation
+        # can appear after this query.
         used = {pool.name for pool in pools if await self._has_other_clients(pool)}
         self._resume_sharing(used)
         ranges = [format_range(part.family, part.range) for pool in pools for part in pool.ranges]

@@ -80,7 +80,12 @@ class SharedKeys:
 
     @property
     def needs_secret(self) -> bool:
-        """Whether a new daemon with this configuration waits for the Secret. An empty Secret means no key."""
+        """
+        Whether a new daemon with this configuration would wait for the Secret before it joins.
+
+        The only exception is a daemon that is configured to join an existing cluster, and runs without
+        encryption.
+        """
         return not (self._is_directed and self._own == UNSEALED)
 
     def read_soon(self) -> None:

@@ -18,7 +18,12 @@ from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, Agent, Entry
 ADVICE_AFTER_S = 30.0
 """Seconds of waiting after which a message also includes advice."""
 JOIN_ADVICE_AFTER_S = 120.0
-"""Replaces `ADVICE_AFTER_S` if the ConfigMap names a cluster, which the controller may end after a minute."""
+"""
+Replaces `ADVICE_AFTER_S` if the ConfigMap already names a cluster.
+
+If all nodes of that cluster are gone, the controller resets the ConfigMap after a minute, so no advice is
+needed before then.
+"""
 
 
 def why_waiting(formation: FormationPlanner, node: FormationStatus, namespace: str) -> str:

@@ -1,8 +1,10 @@
 """
-Exports the durable allocations of a store before the daemon sets that store aside.
+Saves the durable allocations of a previous cluster before the daemon stops using that cluster's store.
 
-The daemon sets aside a store that belongs to another node or cluster (see `weaveipam.daemon.set_aside`). The
-export is a partial backup in the format that `weaveipam backup restore` reads.
+When a Kubernetes cluster is rebuilt, the daemon *sets aside* its old store and starts with an empty one (see
+`weaveipam.daemon.set_aside`). The old pods are gone, but machines outside Kubernetes may still use their
+addresses. So their allocations, and any sticky names, are first written to an *export*, which is a partial
+backup in the format that `weaveipam backup restore` reads.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ from weaveipam.system import files
 PREFIX, SUFFIX = "previous-cluster-", ".json"
 """The export's file name consists of this prefix, the cluster ID, and this suffix."""
 _RENAMED = "-previous"
-"""The suffix for an exported pool whose name a configured pool with other ranges has taken."""
+"""The suffix that is appended to an exported pool's name if a different configured pool has the same name."""
 
 
 def export_allocations(config: Config, records: Sequence[Record]) -> None:
@@ -100,7 +102,12 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
 
 
 def _list_allocations(records: Sequence[Record]) -> Iterator[tuple[Allocation, str]]:
-    """Yields each allocation with its node's name: first replicas and grants, then local allocations."""
+    """
+    Yields each allocation in the store, with the name of the node that holds it.
+
+    Replicas of other nodes' allocations come first, then allocations that were being transferred to another
+    node, and finally this daemon's own.
+    """
     runs = by_ring((record.ring, record.run) for record in records if isinstance(record, Owned))
     rings = {ring: Ring.of(ring_runs) for ring, ring_runs in runs.items()}
     for replica in NameStore.restore(records).all():

@@ -1,11 +1,12 @@
 """
-Keeps the new cluster from allocating the addresses that a previous cluster's export contains.
+Keeps a new cluster from allocating addresses that machines from the previous cluster may still use.
 
-The guard adds each exported address to the *hold* of every pool that contains it, which withholds the address
-from allocation. It also reports each export in `weaveipam check`.
+Those addresses are listed in an *export*, a backup file in the data directory (see `export`). A pool's *hold*
+is a set of addresses that it does not allocate until a restore claims them. The guard adds each exported
+address to the hold of every pool that contains it, and reports each export in `weaveipam check`.
 
-Each address is added only once, so that a restore or `pool change --clear hold` lifts the hold permanently.
-The file `.EXPORT.held` lists the addresses that have already been added.
+Each address is added only once, so that a restore or `pool change --clear hold` lifts the hold permanently. A
+hidden file next to the export, with the suffix `.held`, lists the addresses that have already been added.
 """
 
 from __future__ import annotations
@@ -124,7 +125,8 @@ class Guard:
             if export.cluster != status.cluster_id:
                 is_done &= await _hold(export, ask)
                 continue
-            with suppress(OSError):  # a clone has joined its original's cluster, so nothing was lost
+            # The export is from this very cluster, as on a cloned disk, so nothing was lost.
+            with suppress(OSError):
                 export.path.unlink()
         return is_done
 

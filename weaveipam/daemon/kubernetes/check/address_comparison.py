@@ -1,10 +1,15 @@
 """
 Compares the addresses that Kubernetes reports with the allocations of all daemons.
 
-Kubernetes knows nothing about weaveipam's networks, and separate networks may use the same range, so the
-network of a pod's address has to be inferred. It is the network of the pod's allocation. If the pod has no
-allocation, it is a network in which other pods with the same network attachment have allocations, or else the
-default network.
+A `Use` states that one pod or Service has one address. The comparison finds addresses that have conflicting
+uses, and addresses that are in use without being allocated.
+
+Separate weaveipam networks may use the same range, so the same address in two networks is not a conflict.
+Kubernetes knows nothing about those networks, so the network of a pod's address is inferred, in this order:
+
+1. The network of the pod's own allocation.
+2. A network in which other pods with the same NetworkAttachmentDefinition (NAD) have allocations.
+3. The default network, if no such pod has an allocation.
 
 This module performs no I/O.
 """

@@ -30,11 +30,16 @@ from weaveipam.kube.client import NODES, ApiError, Client
 
 REPORTERS = 2
 """
-The number of daemons that export the findings metric: the first live members, by name, that have a Node.
+The number of daemons that export the findings as a metric.
+
+The reporters are the first live members, in order of their names, that run on a Kubernetes Node.
 """
 CANDIDATES = 32
 """
-How many of the first live members can be reporters. The other members never query the API server for this.
+How many of the first live members consider becoming a reporter.
+
+To decide, a member must look up the Nodes of the members before it. This limit keeps the rest of a large
+cluster from sending those requests.
 """
 METRICS_S = 60.0
 """Minimum seconds between two scans for the metrics."""

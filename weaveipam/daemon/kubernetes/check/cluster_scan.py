@@ -46,7 +46,11 @@ class Members(NamedTuple):
     silent: tuple[str, ...] = ()
     """The names of the unreachable members."""
     earlier: tuple[str, ...] = ()
-    """Earlier identities of members that were never removed, as `NAME#INCARNATION`."""
+    """
+    The identities that members had before they lost their state, and that were never removed.
+
+    Such an identity may still own addresses. Each is formatted as `NAME#INCARNATION`.
+    """
     closed: tuple[str, ...] = ()
     """The names of members whose removal has been decided, but is still waiting for other members."""
     pools: tuple[Pool, ...] = ()
@@ -141,7 +145,11 @@ def _earlier_identity_findings(members: Members) -> Iterator[Finding]:
 
 
 def _add_pending_removals(findings: list[Finding], members: Members) -> Iterator[Finding]:
-    """Adds the pending removals to the first finding about unreachable members, which block them."""
+    """
+    Yields the findings, and mentions any pending removals in the first finding about unreachable members.
+
+    A removal cannot complete while other members are unreachable, so it is a consequence of that finding.
+    """
     closed = members.closed
     for finding in findings:
         if closed and finding.kind == NO_ANSWER:

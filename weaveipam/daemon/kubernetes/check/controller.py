@@ -1,7 +1,8 @@
 """
-Checks whether the controller has a leader.
+Checks whether one of the controller's replicas is the leader, and explains why if none is.
 
-The controller's Lease shows whether there is a leader. If there is none, its Deployment and pods show why.
+The replicas elect their leader through a Kubernetes Lease, so that Lease shows whether there is a leader. If
+there is none, the controller's Deployment and pods show why.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ class ControllerState(NamedTuple):
     leads_s: float | None = None
     """Seconds since the current leader took over, or None if there is no leader."""
     cure: str = ""
-    """The remedy if there is no leader and none is expected soon. Otherwise empty."""
+    """How to fix the controller if it has no leader and none is expected soon. Otherwise empty."""
     why: str = ""
     """Why there is no leader, as a clause that ends a sentence."""
     is_wanted: bool = True

@@ -1,8 +1,9 @@
 """
 Finds NetworkPolicies that are not enforced.
 
-weaveipam relies on a separate *enforcer*, such as kube-router. During a migration from another pod network,
-the *switched* nodes are those that already use weaveipam.
+weaveipam does not enforce policies itself. It relies on a separate *enforcer*, which is kube-router if it was
+installed with weaveipam's manifests. During a migration from another pod network, that kube-router must run
+only on the *switched* nodes, which are those that already use weaveipam.
 
 The functions in this module propagate the errors of the API client.
 """

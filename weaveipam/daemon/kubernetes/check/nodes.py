@@ -25,7 +25,9 @@ from weaveipam.kube.objects import condition_of
 DAEMON_MISSING = "daemon-missing"
 INSPECTED_MAX = 20
 """
-The maximum number of unreachable members, and of newcomers, that one scan inspects at two requests each.
+The most unreachable members, and the most newcomers, that one scan inspects.
+
+Inspecting a node takes two API requests, one for its Node and one for its daemon's pod.
 """
 _EFFECT = "weaveipam cannot assign addresses there."
 _PORT = "6783 or your ports.gossip"
@@ -85,7 +87,8 @@ async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
         for name, state in states.items()
         if state.host is Host.RUNS and state.pod.phase is not Phase.STARTING
     }
-    # Members count too, because they briefly have no pod during an upgrade.
+    # During an upgrade, a member briefly has no pod. It still counts here, so that it is not reported as
+    # missing.
     known = max(status.get("currentNumberScheduled", 0), len(names.union(members)))
     return Newcomers(late, max(0, wanted - known))
 

@@ -20,9 +20,7 @@ from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, LOAD_BALANCE
 
 CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
 REASONS_MAX = 5
-"""
-The maximum number of findings that quote the controller. One more finding covers the remaining Services.
-"""
+"""The most rejection reasons that get their own finding. One more finding covers the remaining Services."""
 MESSAGE_CHARACTERS_MAX = 700
 ENABLE = (
     "Set the Helm value services.enabled=true, or run `kubectl apply -k deploy/services` "

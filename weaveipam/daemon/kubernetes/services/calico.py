@@ -1,8 +1,9 @@
 """
 Determines how Calico autodetects this node's addresses, from the Node and the calico-node pod.
 
-`weaveipam routes` uses the result to avoid adding a Service address that Calico could mistake for the node's
-own. This module performs no I/O.
+When calico-node starts, it can choose the node's IP address by scanning the host's interfaces. It could then
+mistake a Service address for the node's own. `weaveipam routes` uses the result of this module to avoid
+adding an address that Calico would choose. This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -1,10 +1,15 @@
 """
 Determines which nodes can announce a Service address, from their profiles and the address's pool.
 
-A node's *profile* is what its daemon publishes about it through gossip, such as its interfaces (*links*). A
-`local` (layer 2) address needs a node with a link on the address's network segment, whereas a `remote` (BGP)
-address does not. A pool can also restrict its *announcers*, by node labels and interface names. This module
-performs no I/O.
+A `local` (layer 2) address can only be announced by a node that has an interface on the address's network
+segment, whereas a `remote` (BGP) address has no such requirement. An operator can restrict the nodes further.
+`election` then chooses among the remaining candidates. This module performs no I/O.
+
+- A *profile* is what a node's daemon publishes about the node through gossip, such as its interfaces.
+- A *link* is one network interface in a profile.
+- An `Announcers` entry consists of a node label selector and of patterns for interface names. It comes from
+  the address's pool or from its service group, which is a PureLB resource.
+- A *rule* is the list of entries that applies to an address.
 """
 
 from __future__ import annotations
@@ -27,10 +32,11 @@ _SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
 class Rule(NamedTuple):
-    """The announcers that a pool or service group allows, and whether the pool has `fast_failover`."""
+    """The restrictions on which nodes and interfaces may announce an address."""
 
     entries: tuple[Announcers, ...] = (Announcers(),)
     is_fast: bool = False
+    """Whether the address's pool has the setting `fast_failover`."""
 
     @property
     def labels(self) -> str:
@@ -50,7 +56,12 @@ class Rule(NamedTuple):
 
 
 def _is_selected(node: NodeProfile, selector: str) -> bool:
-    """Returns whether a node matches a selector. Its profile lists the CRC-32 of each one that it matches."""
+    """
+    Returns whether a node matches a label selector.
+
+    A profile does not contain the node's labels. Instead, it lists the CRC-32 of each selector that they
+    match.
+    """
     return not selector or crc32(selector.encode()) in node.selectors
 
 
@@ -105,7 +116,12 @@ class PoolRules:
         return rule
 
     def applied(self, node: NodeProfile, labels: Mapping[str, str]) -> NodeProfile:
-        """Returns this node's profile with the effects of its labels, and without spare interfaces."""
+        """
+        Returns this node's profile as it is to be published, given the node's labels.
+
+        The result lists the selectors that the labels match, shows whether the node is excluded, and omits
+        spare interfaces.
+        """
         matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(
             links=tuple(filter(self._is_relevant, node.links)),
@@ -150,7 +166,12 @@ class Segment(NamedTuple):
     why_none: str
     """If `nodes` is empty, the first condition that no node meets and its remedy. Otherwise empty."""
     is_sticky: bool
-    """Whether all `nodes` let the current holder keep an address. One that does not would take it anyway."""
+    """
+    Whether all `nodes` support leaving an address with its current holder.
+
+    A node that publishes no terms (see `terms`) ignores the holder and follows only the hash. If there is
+    such a node, the others must do the same, or two nodes would announce the address.
+    """
 
 
 class Candidates:

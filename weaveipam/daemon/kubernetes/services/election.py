@@ -1,15 +1,20 @@
 """
 Elects the nodes that announce each Service address.
 
-Every daemon runs the election on its own, and daemons with the same input choose the same node. One node
-announces a `local` (layer 2) address, whereas all eligible nodes announce a `remote` (BGP) address.
+One node announces a `local` (layer 2) address, whereas all eligible nodes announce a `remote` (BGP) address.
+The election exchanges no messages. Every daemon computes it on its own, and daemons with the same input
+choose the same node. This module performs no I/O.
 
-The node that holds a local address is its *incumbent*. It keeps the address while it is eligible, because
-moving an address resets connections. If two nodes hold an address, the higher *term* wins (see `terms`).
-Without an incumbent, rendezvous hashing chooses a node, preferably one with a ready endpoint.
+Moving a local address resets its connections, so the node that has the address keeps it for as long as it is
+eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a ready endpoint.
 
-The input describes each node by its *profile*, which its daemon publishes through gossip: its interfaces,
-its probe results and the addresses that it holds. This module performs no I/O.
+- A *profile* is what a node's daemon publishes through gossip: the node's interfaces (*links*), its probe
+  results and the addresses that it holds.
+- A *holder* is a node that has the address on one of its interfaces. An *incumbent* is a holder that may keep
+  the address.
+- A *term* is a counter that each takeover increments. Among several incumbents, the highest term wins (see
+  `terms`).
+- A *segment* is a layer 2 network, with the candidate nodes on it (see `candidates`).
 """
 
 from __future__ import annotations
@@ -143,7 +148,11 @@ class NodeElection:
         }
 
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
-        """Returns the choice with `previous` set if the address moves here and `node` can still serve it."""
+        """
+        Adds the address of the previous announcer, `node`, to a choice that moves the Service address here.
+
+        The choice is returned unchanged unless `node` is still reachable on the same network.
+        """
         if not choice.here or node is None or node not in self._profiles:
             return choice
         version, links = _parse_address(choice.address).version, self._profiles[self._me].links
@@ -158,7 +167,12 @@ class NodeElection:
         return choice._replace(previous=next(found, None))
 
     def disturbances(self) -> list[object]:
-        """Returns a JSON value that changes whenever two nodes may have held the same address."""
+        """
+        Returns a JSON value that summarizes which nodes are reachable.
+
+        The value changes after every failure or partition during which two nodes may have announced the same
+        address.
+        """
         results = ((name, node.probe_results) for name, node in self._profiles.items())
         counts = sorted(
             (name, probe_results.silences) for name, probe_results in results if probe_results.silences
@@ -264,10 +278,10 @@ class NodeElection:
         self, address: str, services: Sequence[AnnouncedService], segment: Segment, holder: str, node: str
     ) -> bool:
         """
-        Returns whether the elected `node` leaves an address with a `holder` that responds to its probes.
+        Returns whether the elected `node` must leave an address with another node that still responds for it.
 
-        It does so if the holder would win the election against it, and either the holder is only temporarily
-        absent, or the profile that lists the address has not arrived yet.
+        This is the case if `holder` would have won the election, and lost it only because it is temporarily
+        absent, or because the profile that lists the address has not arrived yet.
         """
         terms = self._terms.get(address, {})
         is_late = segment.is_sticky and holder in segment.steady and not terms.keys() & {holder, node}

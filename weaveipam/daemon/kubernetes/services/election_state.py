@@ -1,11 +1,18 @@
 """
 Holds the state that the Service election needs between runs, and applies its timeouts.
 
-Each step takes the Services, the members and the latest *report* from the local `weaveipam routes` process.
-It returns the result of the election, and the *profile* that this daemon publishes to the other members
-through gossip. A profile describes a node's interfaces, its probe results and the addresses that it holds.
+`election` decides which node announces each Service address, but knows nothing about time. This module
+decides when a node counts as down, and prepares the election's input. It performs no I/O and reads no clock,
+so the same inputs at the same times give the same outcomes.
 
-This module performs no I/O and reads no clock, so the same inputs at the same times give the same outcomes.
+Each step takes the Services, the members and the latest report, and returns the result of the election and
+this node's profile.
+
+- A *report* comes from the local `weaveipam routes` process, which adds the addresses to the host. It
+  describes the node's interfaces, its probe results and the addresses that it holds.
+- A *profile* is a report as the daemon publishes it to the other members, through gossip.
+- A *term* is a counter that decides which of two nodes keeps an address (see `terms`).
+- A node is *deaf* if it has stopped receiving IP packets (see `presence`).
 """
 
 from __future__ import annotations
@@ -41,7 +48,11 @@ Seconds after which a suspected member loses its addresses. A running member ref
 DISCOVERY_S = 5.0
 """Seconds for which a newly started daemon assumes that the nodes it has not heard from are alive."""
 ALONE_S = 60.0
-"""Replaces `DISCOVERY_S` if the daemon has heard from no node, because its link may not carry packets yet."""
+"""
+Replaces `DISCOVERY_S` if the daemon has heard from no other node at all.
+
+Its network link may then not be forwarding packets yet, as can happen just after a reboot.
+"""
 STARTING_S = 3.0
 """
 Seconds that a newly started daemon waits for a report before it publishes that `weaveipam routes` is down.
@@ -57,7 +68,11 @@ That process reports at least every 30 seconds, and the addresses that it adds h
 UNREADY_S = 60.0
 """Seconds for which a node keeps its addresses while its pod is not ready, as during an upgrade."""
 ABANDON_S = 60.0
-"""Seconds after a member's death by which its addresses have expired, unless it is merely partitioned."""
+"""
+Seconds after a member's death at which the other nodes stop waiting for it to give up its addresses.
+
+By then, the addresses have expired in its kernel, unless the member is still running behind a partition.
+"""
 _LIMITS_S = {MemberState.SUSPECT: SUSPECT_S, MemberState.DEAD: ABANDON_S}
 
 
@@ -149,7 +164,10 @@ class ElectionState:
         self._discovery_until = self._unready_at = math.inf
         self._profiles_when_deaf: Mapping[str, bytes] | None = None
         """
-        The other members' profiles when pings stopped getting responses. Emptied once any of them changes.
+        The other members' profiles at the time when this node's pings stopped getting responses.
+
+        It is None while pings work, and empty once any profile has changed, which proves that gossip still
+        arrives.
         """
         self._reported: tuple[float, str] = -math.inf, ""
         """The time of the latest report, and the version of the response to it."""

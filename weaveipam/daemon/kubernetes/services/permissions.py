@@ -28,7 +28,11 @@ UNWATCHED_S = 300.0
 WATCHED_S = 1200.0
 """Maximum seconds between two access reviews while the binding is watched."""
 BACKOFF_FACTOR = 4
-"""The backoff factor between reviews. They start fast because a binding takes effect after a short delay."""
+"""
+The factor by which the pause between two access reviews grows.
+
+The first pauses are short, because a new binding takes effect only after a brief delay.
+"""
 
 
 class ServicePermissions:

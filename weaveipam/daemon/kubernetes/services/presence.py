@@ -1,9 +1,15 @@
 """
 Derives from one daemon's view which nodes are reachable, and which may still hold Service addresses.
 
-Besides gossip, the view contains probe results: each node's links are probed by other nodes, its *watchers*.
-A link that stops responding first becomes *quiet*, and later *silent*. A *deaf* link still responds to ARP or
-NDP, but not to pings. This module performs no I/O.
+Gossip only shows whether a node's daemon is running. A node whose daemon is down can still serve its
+addresses, because its kernel does that. So other nodes, its *watchers*, also probe the node's network
+interfaces (*links*) directly, and publish the results in their *profiles*. A link is:
+
+- *quiet* if it has recently stopped responding to probes,
+- *silent* if it has not responded for longer, and
+- *deaf* if it still responds to ARP or NDP, but not to pings.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -43,7 +49,9 @@ class ClusterView(NamedTuple):
     gateways: Collection[Address] = ()
     """The gateways of this node, which are known even before it has a profile."""
     abandoned: Collection[str] = ()
-    """The members that no node waits for any more, even if they still respond for an address."""
+    """
+    The members that have been dead for so long that their addresses are taken over even if they respond.
+    """
 
 
 class Presence:
@@ -72,10 +80,16 @@ class Presence:
                 not _has_link(node, deaf) if name in lost else _is_paused(node) or _has_link(node, self.quiet)
             )
         )
-        """The nodes that are not currently elected, but whose kernels may still serve addresses."""
+        """
+        The nodes that have dropped out of the election, but whose kernels may still serve their addresses.
+
+        These are dead members that are not deaf, and live members that are paused or have a quiet link.
+        """
         self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
         self.is_outside = self._is_deaf or has_lost_majority(cluster)
-        """Whether the others may consider this node dead, because it is deaf or has lost most nodes."""
+        """
+        Whether the other nodes may consider this node dead, because it is deaf or cannot reach most of them.
+        """
 
     def yields_to(self, holder: str) -> bool:
         """Returns whether this node, although it has elected itself, leaves an address with `holder`."""

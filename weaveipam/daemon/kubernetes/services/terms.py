@@ -1,8 +1,9 @@
 """
-Assigns a term to each local address that this node holds, so that all daemons agree on its incumbent.
+Assigns a term to each Service address that this node holds, so that all daemons agree on who keeps it.
 
-A *term* is a number that every takeover increments. If two nodes hold the same address, as after a network
-partition, the node with the higher term keeps it. This module performs no I/O.
+Only one node may announce a `local` (layer 2) address, but after a network partition, two nodes can hold it.
+Each node therefore publishes a *term* with each of its addresses. As in Raft, this is a counter that every
+takeover increments, and the node with the higher term keeps the address. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ from weaveipam.core.protocol.node_profile import NodeProfile
 
 YIELDING = 0
 """
-The term of a contested address on an isolated node, which yields because clients probably use the other node.
+The lowest term, which an isolated node uses for an address that another node also holds.
+
+Clients probably reach the other node, so that node should keep the address when the partition heals.
 """
 BASE = 1
 """The term of an address whose history is unknown. Any takeover gets a higher term."""

@@ -1,9 +1,14 @@
 """
-Chooses the hosts that `weaveipam routes` probes to detect power failures.
+Chooses the hosts that `weaveipam routes` on this node probes, to detect power failures quickly.
 
-The nodes on each network segment form a *circle*, in which every node is a *watcher* of its predecessors. A
-watcher also probes *witnesses*, whose responses show that the watcher itself is not isolated. A *link* is a
-node's network interface. This module performs no I/O.
+If every node probed every other node, the traffic would grow quadratically. So the nodes on each network
+segment are arranged in a *circle*, in which each node is the *watcher* of the `WATCHERS` nodes before it.
+What it probes is a node's *link*, that is, its network interface on the segment.
+
+If those nodes stop responding, the fault may be the watcher's own. So a watcher also probes *witnesses*: one
+more node and the gateway. Their responses show that the watcher is still connected.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ class AddRequest(NamedTuple):
     """The daemon's network to allocate in, as opposed to the CNI network."""
 
     @property
-    def names_pools(self) -> bool:
+    def specifies_pools(self) -> bool:
         """Whether the request specifies pools, instead of leaving their choice to the daemon."""
         return any(want.pools for want in self.wants)
 
@@ -100,7 +100,7 @@ def _with_addresses(request: AddRequest, choice: Choice) -> AddRequest:
     wants: list[Want] = []
     for address in addresses_of(choice.addresses):
         if address in request.gateways.named:
-            raise choice.addresses.wrong(f"{format_address(*address)} is a gateway of this network")
+            raise choice.addresses.error(f"{format_address(*address)} is a gateway of this network")
         setting = choice.pools.get(address[0])
         wants.append(exact_want(address, () if setting is None else setting.values))
     check_address_count(request.network, tuple(wants))
@@ -111,7 +111,7 @@ def _with_families(request: AddRequest, names: tuple[str, ...]) -> AddRequest:
     """Limits the request to the named families, unless the configuration determines its addresses."""
     ipam = request.ipam
     # Each of these already determines an address and its family.
-    if ipam.range_sets or ipam.fixed or ipam.requested:
+    if ipam.range_sets or ipam.static_addresses or ipam.requested:
         return request
     ipam = replace(ipam, families=tuple(family for family in Family if f"IPv{int(family)}" in names))
     return request._replace(ipam=ipam, wants=ipam.wants(), other_families=False)
@@ -139,7 +139,7 @@ def _with_pools(request: AddRequest, choice: Choice) -> AddRequest:
     # The configured gateway belongs to the pools that the annotation has replaced.
     adjusted = replace(ipam, gateway=None) if ipam.gateway and ipam.gateway[0] in choice.pools else ipam
     request = request._replace(ipam=adjusted)
-    if ipam.families or ipam.range_sets or ipam.fixed:
+    if ipam.families or ipam.range_sets or ipam.static_addresses:
         return request._replace(wants=tuple(wants))
     covered = {want.family for want in wants}
     wants += [Want(family, names) for family, names in single_family.items() if family not in covered]

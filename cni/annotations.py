@@ -20,7 +20,7 @@ from cni.codes import CONFIGURATION_REMEDIES, CniError, Code
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.daemon.kubernetes.pod_cache import Found, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Pod, PodLookup
 
 OWN_PREFIX = "weaveipam.io/"
 """The prefix of weaveipam's annotations. For a secondary interface, it becomes `INTERFACE.weaveipam.io/`."""
@@ -53,7 +53,7 @@ def _parse_sticky(text: str) -> list[str] | None:
 
 def _parse_families(text: str) -> object:
     value = json.loads(text)
-    return value if isinstance(value, list) and all(each in ("IPv4", "IPv6") for each in value) else None
+    return value if isinstance(value, list) and all(item in ("IPv4", "IPv6") for item in value) else None
 
 
 def _member_parser(name: str) -> Callable[[str], object]:
@@ -122,7 +122,7 @@ ANNOTATIONS = (
     Annotation("ipam.spidernet.io/default-ipv6-ippool", "pools", NAMES_JSON, V6, ("namespace",)),
 )
 _OWN_NAMES = tuple(
-    each.key.removeprefix(OWN_PREFIX) for each in ANNOTATIONS if each.key.startswith(OWN_PREFIX)
+    entry.key.removeprefix(OWN_PREFIX) for entry in ANNOTATIONS if entry.key.startswith(OWN_PREFIX)
 )
 
 
@@ -138,7 +138,7 @@ class AnnotationValue:
     """The kind of the annotated object: `pod` or `namespace`."""
     families: tuple[Family, ...] = BOTH
 
-    def wrong(self, problem: str, remedy: str = "correct the annotation") -> CniError:
+    def error(self, problem: str, remedy: str = "correct the annotation") -> CniError:
         """Returns the error that rejects this value."""
         return CniError(Code.BAD_CONFIG, f"{self.text}: {problem}", remedy)
 
@@ -159,18 +159,18 @@ class Choice:
 
         Advice about the network configuration is dropped, because the daemon's message explains what to do.
         """
-        settings = (*self.pools.values(), self.addresses, self.families, self.sticky)
-        texts = dict.fromkeys(setting.text for setting in settings if setting is not None)
+        candidates = (*self.pools.values(), self.addresses, self.families, self.sticky)
+        texts = dict.fromkeys(parsed.text for parsed in candidates if parsed is not None)
         if not texts or error.code is Code.TRY_LATER:
             return error
         remedy = "" if error.details in CONFIGURATION_REMEDIES else error.details
         return CniError(error.code, f"{' and '.join(texts)}: {error.message}", remedy)
 
 
-NOTHING = Choice()
+NO_CHOICE = Choice()
 
 
-def read_annotations(found: Found, interface: str) -> Choice:
+def read_annotations(lookup: PodLookup, interface: str) -> Choice:
     """
     Reads the annotations of a pod and its namespace that apply to one interface.
 
@@ -180,18 +180,18 @@ def read_annotations(found: Found, interface: str) -> Choice:
     """
     pools: dict[Family, AnnotationValue] = {}
     others: dict[str, AnnotationValue] = {}
-    for annotation, setting in _annotation_values(found, interface):
+    for annotation, parsed in _annotation_values(lookup, interface):
         if annotation.chooses == "pools":
-            if setting.owner == "namespace" and "addresses" in others:
+            if parsed.owner == "namespace" and "addresses" in others:
                 continue  # the pod's static IPs can be in any pool
             for family in annotation.families:
-                pools.setdefault(family, setting)
+                pools.setdefault(family, parsed)
         else:
-            others.setdefault(annotation.chooses, setting)
-    if "sticky" in others and not _applies(others["sticky"], found.pod):
+            others.setdefault(annotation.chooses, parsed)
+    if "sticky" in others and not _applies(others["sticky"], lookup.pod):
         del others["sticky"]
     if not pools and not others:
-        return NOTHING
+        return NO_CHOICE
     return Choice(pools, others.get("addresses"), others.get("families"), others.get("sticky"))
 
 
@@ -206,14 +206,14 @@ def _applies(sticky: AnnotationValue, pod: Pod | None) -> bool:
     return sticky.values == ("false",) or pod is None or pod.has_stable_name
 
 
-def _annotation_values(found: Found, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
+def _annotation_values(lookup: PodLookup, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
     """Yields the non-empty annotations for an interface with their values, in order of precedence."""
     prefix = "" if interface == PRIMARY_INTERFACE else f"{interface}."
     owners: list[tuple[str, str, Mapping[str, str]]] = []
-    if found.pod is not None:
-        owners.append(("pod", f"{found.pod.namespace}/{found.pod.name}", found.pod.annotations))
-    if found.namespace is not None:
-        owners.append(("namespace", found.namespace.name, found.namespace.annotations))
+    if lookup.pod is not None:
+        owners.append(("pod", f"{lookup.pod.namespace}/{lookup.pod.name}", lookup.pod.annotations))
+    if lookup.namespace is not None:
+        owners.append(("namespace", lookup.namespace.name, lookup.namespace.annotations))
     for kind, name, values in owners:
         _reject_misspelled(values, prefix, f"{kind} {name}")
         for annotation in ANNOTATIONS:
@@ -227,7 +227,7 @@ def _annotation_values(found: Found, interface: str) -> Iterator[tuple[Annotatio
                 if chosen := _parse_value(annotation.form, value, text):
                     yield annotation, AnnotationValue(text, chosen, kind, annotation.families)
             elif is_own:
-                raise AnnotationValue(text, (), kind).wrong(
+                raise AnnotationValue(text, (), kind).error(
                     f"it has no effect on a {kind}", "set it on a pod"
                 )
 
@@ -237,7 +237,7 @@ def _parse_value(form: Syntax, value: str, text: str) -> tuple[str, ...]:
         values = form.read(value)
     except (ValueError, RecursionError):
         values = None
-    if not isinstance(values, list) or not all(isinstance(each, str) and each for each in values):
+    if not isinstance(values, list) or not all(isinstance(item, str) and item for item in values):
         raise CniError(Code.BAD_CONFIG, f"{text}, which has the wrong form", f"write {form.expected}")
     return tuple(values)
 
@@ -251,24 +251,24 @@ def _reject_misspelled(annotations: Mapping[str, str], prefix: str, owner: str) 
             raise CniError(Code.BAD_CONFIG, f"annotation {key} of {owner} is unknown.{meant}")
 
 
-def addresses_of(setting: AnnotationValue) -> tuple[tuple[Family, int], ...]:
+def addresses_of(parsed: AnnotationValue) -> tuple[tuple[Family, int], ...]:
     """
     Parses the addresses in an annotation, and drops duplicates.
 
     Raises:
         CniError: code 7; an item is not an IP address, or there are too many.
     """
-    if len(setting.values) > ADDRESSES_MAX:
-        raise setting.wrong(f"at most {ADDRESSES_MAX} addresses can be requested")
+    if len(parsed.values) > ADDRESSES_MAX:
+        raise parsed.error(f"at most {ADDRESSES_MAX} addresses can be requested")
     try:
-        return tuple(dict.fromkeys(map(parse_address, setting.values)))
+        return tuple(dict.fromkeys(map(parse_address, parsed.values)))
     except ValueError as error:
-        raise setting.wrong(str(error)) from None
+        raise parsed.error(str(error)) from None
 
 
 def has_cidrs(choice: Choice) -> bool:
     """Returns whether any pool is specified by CIDR, as Calico allows (see `resolve_cidrs`)."""
-    return any("/" in value for setting in choice.pools.values() for value in setting.values)
+    return any("/" in value for parsed in choice.pools.values() for value in parsed.values)
 
 
 def resolve_cidrs(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
@@ -279,19 +279,19 @@ def resolve_cidrs(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
         CniError: code 7; a CIDR is invalid, or no pool has that range.
     """
 
-    def name_of(setting: AnnotationValue, value: str) -> str:
+    def name_of(parsed: AnnotationValue, value: str) -> str:
         if "/" not in value:
             return value
         try:
             family, addresses, _ = parse_cidr(value)
         except ValueError as error:
-            raise setting.wrong(str(error)) from None
+            raise parsed.error(str(error)) from None
         for pool in pools:
-            if any((each.family, each.range) == (family, addresses) for each in pool.ranges):
+            if any((part.family, part.range) == (family, addresses) for part in pool.ranges):
                 return pool.name
-        raise setting.wrong(f"no pool has the range {value}. To list the pools: weaveipam pools")
+        raise parsed.error(f"no pool has the range {value}. To list the pools: weaveipam pools")
 
-    def named(setting: AnnotationValue) -> AnnotationValue:
-        return replace(setting, values=tuple(name_of(setting, value) for value in setting.values))
+    def resolve(parsed: AnnotationValue) -> AnnotationValue:
+        return replace(parsed, values=tuple(name_of(parsed, value) for value in parsed.values))
 
-    return replace(choice, pools={family: named(setting) for family, setting in choice.pools.items()})
+    return replace(choice, pools={family: resolve(parsed) for family, parsed in choice.pools.items()})

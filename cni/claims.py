@@ -89,11 +89,11 @@ def wants_to_restore(
         requested specific addresses or ranges.
     """
     previous = dict(in_status)
-    given = {assigned.family: assigned for assigned in allocation.client_addresses}
+    assigned_by_family = {assigned.family: assigned for assigned in allocation.client_addresses}
     asks_for_addresses = any(want.within for want in request.wants)
     if asks_for_addresses or all(
         previous.get(family, assigned.range.start) == assigned.range.start
-        for family, assigned in given.items()
+        for family, assigned in assigned_by_family.items()
     ):
         return ()
     pools = {want.family: want.pools for want in request.wants if want.pools}
@@ -102,5 +102,5 @@ def wants_to_restore(
             (family, previous.get(family, assigned.range.start)),
             pools.get(family) or pools.get(None) or (assigned.pool,),
         )
-        for family, assigned in given.items()
+        for family, assigned in assigned_by_family.items()
     )

@@ -86,15 +86,15 @@ CONFIGURATION_REMEDIES = frozenset(_REFUSALS[reason][1] for reason in (Reason.NO
 """The advice texts that blame the network configuration."""
 
 
-def error_for_refusal(refusal: Refusal, *, named: bool = False) -> CniError:
+def error_for_refusal(refusal: Refusal, *, is_static: bool = False) -> CniError:
     """
     Returns the CNI error for a refusal from the allocator.
 
     Args:
         refusal: The allocator's response.
-        named: Whether the call requested specific addresses. If no pool contains them, the error blames the
-            configuration.
+        is_static: Whether the call requested specific addresses. If no pool contains them, the error blames
+            the configuration.
     """
-    reason = Reason.INVALID if named and refusal.reason is Reason.NOT_FOUND else refusal.reason
+    reason = Reason.INVALID if is_static and refusal.reason is Reason.NOT_FOUND else refusal.reason
     code, details = _REFUSALS[reason]
     return CniError(code, refusal.detail, details)

@@ -88,9 +88,9 @@ def parse_environment(environ: Mapping[str, str]) -> Environment:
     command = environ.get("CNI_COMMAND", "")
     verb = _VERBS.get(command)
     if verb is None:
-        wanted = ", ".join(Verb)
+        commands = ", ".join(Verb)
         raise CniError(
-            Code.BAD_ENVIRONMENT, f"CNI_COMMAND={command} is not a CNI command", f"one of {wanted}"
+            Code.BAD_ENVIRONMENT, f"CNI_COMMAND={command} is not a CNI command", f"one of {commands}"
         )
     problems = list(_find_problems(verb, environ))
     args = Arguments()
@@ -102,9 +102,9 @@ def parse_environment(environ: Mapping[str, str]) -> Environment:
     if problems:
         raise CniError(Code.BAD_ENVIRONMENT, "; ".join(problems), "the runtime sets these variables")
     _reject_host_namespace(verb, environ)
-    attached = verb in (Verb.ADD, Verb.DEL, Verb.CHECK)
-    container_id = environ["CNI_CONTAINERID"] if attached else ""
-    return Environment(verb, container_id, environ["CNI_IFNAME"] if attached else "", args)
+    has_attachment = verb in (Verb.ADD, Verb.DEL, Verb.CHECK)
+    container_id = environ["CNI_CONTAINERID"] if has_attachment else ""
+    return Environment(verb, container_id, environ["CNI_IFNAME"] if has_attachment else "", args)
 
 
 def _find_problems(verb: Verb, environ: Mapping[str, str]) -> list[str]:

@@ -22,7 +22,7 @@ Document = Mapping[str, Any]
 """A JSON object with any content."""
 
 
-def wrong(where: str, expected: str) -> NoReturn:
+def reject_config(where: str, expected: str) -> NoReturn:
     """
     Rejects an invalid value in the network configuration.
 
@@ -48,15 +48,15 @@ class Block(Table):
         If several keys match, the last one wins.
         """
         folded = key.lower()
-        found = None
+        result = None
         for name, value in self.values.items():
             if value is not None and (name == key or name.lower() == folded):
-                found = value
-        return found
+                result = value
+        return result
 
     def reject(self, key: str, sentence: str) -> NoReturn:
         """Rejects the value of a key, with `sentence` as the explanation."""
-        wrong(f"{self.place}{key}", sentence)
+        reject_config(f"{self.place}{key}", sentence)
 
     def texts(self, key: str) -> list[str]:
         """Returns the value of a key as a list of non-empty strings."""
@@ -84,7 +84,7 @@ def address_of(text: str, where: str) -> tuple[Family, int]:
     try:
         return parse_address(text)
     except ValueError as error:
-        wrong(where, str(error))
+        reject_config(where, str(error))
 
 
 def interface_of(text: str, where: str, *, needs_length: bool = True) -> tuple[Family, int, int]:
@@ -98,7 +98,7 @@ def interface_of(text: str, where: str, *, needs_length: bool = True) -> tuple[F
     if not slash and not needs_length:
         return family, address, family.bits
     if length not in _LENGTHS[: family.bits + 1]:
-        wrong(where, f"{text!r} is not ADDRESS/LENGTH, length 0 to {family.bits}")
+        reject_config(where, f"{text!r} is not ADDRESS/LENGTH, length 0 to {family.bits}")
     return family, address, int(length)
 
 
@@ -107,5 +107,5 @@ def subnet_of(text: str, where: str) -> tuple[Family, Range, int]:
     family, address, length = interface_of(text, where)
     subnet = link_of(family, address, length)
     if address != subnet.start:
-        wrong(where, f"{text!r} has host bits set")
+        reject_config(where, f"{text!r} has host bits set")
     return family, subnet, length

@@ -57,7 +57,7 @@ class CniReply:
     status: int
     """The exit status: 0 for success, or 1 for an error."""
     stdout: bytes
-    again: bool = False
+    is_retryable: bool = False
     """Whether the same call may succeed later without anyone fixing anything."""
     error: CniError | None = None
     """The error that `stdout` describes, if the call failed."""

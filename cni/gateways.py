@@ -10,48 +10,50 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from cni.codes import CniError, Code
-from cni.fields import wrong
+from cni.fields import reject_config
 from cni.ipam import Ipam
 from ring.address import Family, format_address
 from weaveipam.core.protocol.requests.allocation import Gateways, first_host_address
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, is_default
 
 
-def link_settings(ipam: Ipam, given: Assigned) -> tuple[int, int | None]:
+def link_settings(ipam: Ipam, assigned: Assigned) -> tuple[int, int | None]:
     """
     Returns the prefix length and the gateway for an address in the result. The gateway may be None.
 
     The network configuration overrides the pool. If neither has a gateway and the main plugin needs one, the
     first address of the subnet is used.
     """
-    address = given.range.start
-    prefix_length, gateway = given.prefix_length, given.gateway
-    configured = ipam.link_settings(given.family, address)
+    address = assigned.range.start
+    prefix_length, gateway = assigned.prefix_length, assigned.gateway
+    configured = ipam.link_settings(assigned.family, address)
     if configured is not None:
         prefix_length, configured_gateway = configured
-        host_bits = given.family.bits - prefix_length
+        host_bits = assigned.family.bits - prefix_length
         if configured_gateway is not None or (
             gateway is not None and gateway >> host_bits != address >> host_bits
         ):
             gateway = configured_gateway  # the pool's gateway is useless in another subnet
-    if ipam.gateway is not None and ipam.gateway[0] is given.family:
+    if ipam.gateway is not None and ipam.gateway[0] is assigned.family:
         gateway = ipam.gateway[1]
     if gateway is None and ipam.needs_gateways:
-        gateway = first_host_address(given.family, address, prefix_length)
+        gateway = first_host_address(assigned.family, address, prefix_length)
     return prefix_length, gateway
 
 
-def may_have_default_gateway(ipam: Ipam, given: Assigned) -> bool:
+def may_have_default_gateway(ipam: Ipam, assigned: Assigned) -> bool:
     """
     Returns whether an address's gateway might have to be left out of the result.
 
     That is the case if the configured range has no gateway, and the pool's gateway is the first address of
     the subnet, and so may be merely a default. `without_default_gateways` makes the final decision.
     """
-    if ipam.needs_gateways or given.gateway is None:
+    if ipam.needs_gateways or assigned.gateway is None:
         return False
-    configured = ipam.link_settings(given.family, given.range.start)
-    is_first = given.gateway == first_host_address(given.family, given.range.start, given.prefix_length)
+    configured = ipam.link_settings(assigned.family, assigned.range.start)
+    is_first = assigned.gateway == first_host_address(
+        assigned.family, assigned.range.start, assigned.prefix_length
+    )
     return is_first and configured is not None and configured[1] is None
 
 
@@ -61,7 +63,7 @@ def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable
 
     This matches the whereabouts and static plugins, which return no gateway in that case.
     """
-    names = {given.pool for given in allocation.client_addresses}
+    names = {assigned.pool for assigned in allocation.client_addresses}
     defaults = {
         (pool.name, part.family, part.gateway)
         for pool in pools
@@ -70,10 +72,11 @@ def without_default_gateways(ipam: Ipam, allocation: Allocation, pools: Iterable
         if is_default(part)
     }
     addresses = (
-        given._replace(gateway=None)
-        if (given.pool, given.family, given.gateway) in defaults and may_have_default_gateway(ipam, given)
-        else given
-        for given in allocation.addresses
+        assigned._replace(gateway=None)
+        if (assigned.pool, assigned.family, assigned.gateway) in defaults
+        and may_have_default_gateway(ipam, assigned)
+        else assigned
+        for assigned in allocation.addresses
     )
     return allocation._replace(addresses=tuple(addresses))
 
@@ -85,12 +88,14 @@ def used_gateways(network: str, ipam: Ipam) -> Gateways:
     Raises:
         CniError: code 7; the call requests one of the gateways as a static IP.
     """
-    named = tuple(dict.fromkeys(_configured_gateways(ipam)))
-    requested = (*ipam.requested, *((fixed.family, fixed.addresses.start) for fixed in ipam.fixed))
+    gateways = tuple(dict.fromkeys(_configured_gateways(ipam)))
+    requested = (*ipam.requested, *((span.family, span.addresses.start) for span in ipam.static_addresses))
     for address in requested:
-        if address in named:
-            wrong("ips", f"{format_address(*address)} is a gateway of this network; ask for another address")
-    return Gateways(network, named, ipam.needs_gateways)
+        if address in gateways:
+            reject_config(
+                "ips", f"{format_address(*address)} is a gateway of this network; ask for another address"
+            )
+    return Gateways(network, gateways, ipam.needs_gateways)
 
 
 def _configured_gateways(ipam: Ipam) -> Iterator[tuple[Family, int]]:

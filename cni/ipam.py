@@ -18,9 +18,9 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
 from cni.environ import Arguments
-from cni.fields import Block, interface_of, wrong
+from cni.fields import Block, interface_of, reject_config
 from cni.knownkeys import ADDRESS, DNS, IPAM, ROUTE, reject_unknown_keys
-from cni.netconf import ONE_OF_EACH_FAMILY, Network
+from cni.netconf import SINGLE_ADDRESS_VERSIONS, Network
 from cni.ranges import RangeSet, Span, exclude_implicit_gateways, needs_gateways, read_range_sets
 from cni.whereabouts import read_whereabouts
 from ring.address import Family, Range, format_address
@@ -62,7 +62,7 @@ class Ipam:
     """
     The range sets, each of which provides one address. If it is empty, the pools' whole ranges are used.
     """
-    fixed: tuple[Span, ...]
+    static_addresses: tuple[Span, ...]
     """The static plugin's `addresses`. Without range sets, no other address is chosen from the pools."""
     requested: tuple[tuple[Family, int], ...]
     """The static IPs that the runtime requests, in the given order and without duplicates."""
@@ -93,21 +93,23 @@ class Ipam:
         """Whether to also request an address of each family that `wants` does not cover."""
         if self.all_families and self.pools:
             return True
-        return bool(self.requested) and not (self.pools or self.range_sets or self.fixed or self.families)
+        return bool(self.requested) and not (
+            self.pools or self.range_sets or self.static_addresses or self.families
+        )
 
     @property
     def spans(self) -> tuple[Span, ...]:
         """All static addresses and ranges in the configuration."""
-        return (*self.fixed, *(span for range_set in self.range_sets for span in range_set))
+        return (*self.static_addresses, *(span for range_set in self.range_sets for span in range_set))
 
-    def sticks_to(self, name: str) -> bool:
+    def is_sticky_pod(self, name: str) -> bool:
         """Returns whether the pod with this `NAMESPACE/NAME` keeps its addresses when it is recreated."""
         return any(fnmatchcase(name, pattern) for pattern in self.sticky)
 
     def link_settings(self, family: Family, address: int) -> tuple[int, int | None] | None:
         """Returns the configured prefix length and gateway for an address, or None if no span contains it."""
         for span in self.spans:
-            if span.gives(family, address):
+            if span.can_provide(family, address):
                 return span.prefix_length, span.gateway
         return None
 
@@ -123,14 +125,14 @@ class Ipam:
         unused = list(self.requested)
         if self.range_sets:
             wants = self._wants_of_ranges(unused)
-        elif self.fixed:
+        elif self.static_addresses:
             wants, unused = [exact_want(address, self.pools) for address in unused], []
         else:
             wants = self._wants_of_families(unused)
-        wants += [Want(fixed.family, self.pools, (fixed.addresses,)) for fixed in self.fixed]
+        wants += [Want(span.family, self.pools, (span.addresses,)) for span in self.static_addresses]
         if unused:
             names = ", ".join(format_address(*address) for address in unused)
-            wrong(
+            reject_config(
                 "ips",
                 f"no range can provide {names}; each range set provides one address, and never its gateway",
             )
@@ -146,7 +148,7 @@ class Ipam:
         for range_set in self.range_sets:
             family = range_set[0].family
             requested = next(
-                (address for address in unused if any(span.gives(*address) for span in range_set)), None
+                (address for address in unused if any(span.can_provide(*address) for span in range_set)), None
             )
             if requested is None:
                 free = tuple(free for span in range_set for free in span.free)
@@ -176,11 +178,11 @@ def check_address_count(network: Network, wants: tuple[Want, ...]) -> None:
     Raises:
         CniError: code 7; too many addresses are requested.
     """
-    if network.version not in ONE_OF_EACH_FAMILY:
+    if network.version not in SINGLE_ADDRESS_VERSIONS:
         return
     families = [want.family for want in wants]
     if len(families) > len(set(families)):
-        wrong(
+        reject_config(
             "cniVersion",
             f"{network.version} supports at most one address of each family; set a later version",
         )
@@ -205,7 +207,7 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     document = network.document
     ipam = document.table("ipam")
     if not ipam.values:
-        wrong("ipam", "missing")
+        reject_config("ipam", "missing")
     reject_unknown_keys(ipam, IPAM)
     runtime, cni_args = document.table("runtimeConfig"), document.table("args").table("cni")
     range_sets = read_range_sets(ipam, runtime, read_whereabouts(ipam))
@@ -217,14 +219,14 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
         )
     ipam.switch("skipDad")  # only validated here, because the CNI binary uses it
     requested = (*runtime.texts("ips"), *cni_args.texts("ips"))
-    fixed = () if requested else _read_static_addresses(ipam)
+    static_addresses = () if requested else _read_static_addresses(ipam)
     return Ipam(
         pools=tuple(ipam.texts("pools")),
         range_sets=exclude_implicit_gateways(range_sets) if needs_gateway else range_sets,
-        fixed=fixed,
+        static_addresses=static_addresses,
         # The specification says that `args` overrides `IP` of CNI_ARGS.
         requested=_parse_requested(requested if cni_args.get("ips") else requested + args.ips),
-        families=_read_families(ipam, alone=not range_sets and not fixed),
+        families=_read_families(ipam, alone=not range_sets and not static_addresses),
         all_families=ipam.get("family") == "all",
         gateway=None if range_sets else ipam.address("gateway"),
         routes=_read_routes(ipam),
@@ -261,7 +263,7 @@ def _read_families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
 
 def _read_static_addresses(ipam: Block) -> tuple[Span, ...]:
     """Parses `addresses`, in the format of the static plugin."""
-    found: list[Span] = []
+    spans: list[Span] = []
     for entry in ipam.tables("addresses"):
         reject_unknown_keys(entry, ADDRESS)
         family, address, length = entry.interface("address")
@@ -269,10 +271,10 @@ def _read_static_addresses(ipam: Block) -> tuple[Span, ...]:
         if gateway is not None and gateway[0] is not family:
             entry.reject("gateway", "is not of the address's family")
         addresses = Range(address, address + 1)
-        found.append(Span(family, addresses, length, None if gateway is None else gateway[1]))
-    if len(found) > IPS_MAX:
+        spans.append(Span(family, addresses, length, None if gateway is None else gateway[1]))
+    if len(spans) > IPS_MAX:
         ipam.reject("addresses", f"at most {IPS_MAX} addresses can be requested")
-    return tuple(found)
+    return tuple(spans)
 
 
 def _read_sticky(ipam: Block) -> tuple[str, ...]:
@@ -285,7 +287,7 @@ def _read_sticky(ipam: Block) -> tuple[str, ...]:
 def _parse_requested(texts: tuple[str, ...]) -> tuple[tuple[Family, int], ...]:
     # The runtime can repeat each address in all three sources that `read_ipam` lists.
     if len(texts) > 3 * IPS_MAX:
-        wrong("ips", f"at most {IPS_MAX} addresses can be requested")
+        reject_config("ips", f"at most {IPS_MAX} addresses can be requested")
     return tuple(dict.fromkeys(interface_of(ip, "ips", needs_length=False)[:2] for ip in texts))
 
 

@@ -133,7 +133,7 @@ def _suggest_key(name: str, keys: KnownKeys) -> str:
     if folded.removesuffix("s") == "ip" and "addresses" in known:
         return "addresses"
     for word in reversed(_WORD.findall(name)):  # the last word is the most significant
-        found = words.get(word.lower()) or words.get(word.lower().removesuffix("s"))
-        if found:
-            return found if found.lower() in known else known[closest]
+        suggestion = words.get(word.lower()) or words.get(word.lower().removesuffix("s"))
+        if suggestion:
+            return suggestion if suggestion.lower() in known else known[closest]
     return ""

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from ring.address import format_range
 from weaveipam.core.protocol.requests.allocation import Allocated
-from weaveipam.daemon.kubernetes.pod_cache import Found, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import PodCache, PodLookup
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import PODS, ApiError, ForbiddenError
 from weaveipam.kube.events import Event, write_event
@@ -38,7 +38,7 @@ class LatePod(NamedTuple):
     name: str
     uid: str
     event: Event
-    is_wrong: Callable[[Found], Awaitable[bool]] | None = None
+    needs_warning: Callable[[PodLookup], Awaitable[bool]] | None = None
     """
     Returns whether the pod would have received other addresses, given the result of a successful lookup.
 
@@ -46,7 +46,7 @@ class LatePod(NamedTuple):
     """
 
 
-def chosen_without_pod(ifname: str) -> Event:
+def late_pod_event(ifname: str) -> Event:
     """Returns the warning for an interface that received its addresses before its pod was known."""
     return Event(
         "AddressesChosenWithoutPod",
@@ -55,16 +55,16 @@ def chosen_without_pod(ifname: str) -> Event:
     )
 
 
-def sticky_address_lost(ifname: str, response: Allocated) -> Event:
+def lost_address_event(ifname: str, response: Allocated) -> Event:
     """Returns the warning for an interface whose sticky name previously had other addresses."""
-    had, has = (
+    old_addresses, new_addresses = (
         ", ".join(format_range(assigned.family, assigned.range) for assigned in addresses)
         for addresses in (response.lost, response.allocation.client_addresses)
     )
     return Event(
         "StickyAddressLost",
-        f"Update DNS records and firewall rules that have {had}: {ifname} has {has} now. The old address "
-        "was assigned to another pod, or its pool does not serve this pod any more",
+        f"Update DNS records and firewall rules that have {old_addresses}: {ifname} has {new_addresses} now. "
+        "The old address was assigned to another pod, or its pool does not serve this pod any more",
     )
 
 
@@ -89,12 +89,12 @@ class LatePods:
 
     async def _process(self, late: LatePod) -> bool:
         """Writes a pod's warning event if it is needed. Returns False if the attempt must be retried."""
-        found = await self._pod_cache.look_up(late.namespace, late.name, late.uid)
-        if found is None:
+        lookup = await self._pod_cache.look_up(late.namespace, late.name, late.uid)
+        if lookup is None:
             return False
-        if found.pod is None or (late.is_wrong is not None and not await late.is_wrong(found)):
+        if lookup.pod is None or (late.needs_warning is not None and not await late.needs_warning(lookup)):
             return True
-        reference = {"namespace": late.namespace, "name": late.name, "uid": found.pod.uid}
+        reference = {"namespace": late.namespace, "name": late.name, "uid": lookup.pod.uid}
         client, node = self._pod_cache.client, self._pod_cache.node
         try:
             await write_event(client, PODS, reference, late.event, component="weaveipam", host=node)

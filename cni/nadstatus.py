@@ -28,11 +28,11 @@ TIMEOUT_S = 1.0
 CACHE_S = 3.0
 """Seconds for which the ConfigMap is cached."""
 
-_NEUTRAL = (
+_GENERAL_ADVICE = (
     "if the controller manages secondary networks, see the events of the NetworkAttachmentDefinition. "
     "Otherwise, a pool must contain these addresses; `weaveipam pools` lists the pools"
 )
-_WAIT = (
+_WAIT_ADVICE = (
     "the controller creates the pool for this range within seconds, and the kubelet retries automatically. "
     "If this error persists, check the controller with `kubectl weaveipam check`"
 )
@@ -58,30 +58,32 @@ class NadStatus:
         self._reading = asyncio.Lock()
 
     async def explain(
-        self, error: CniError, wanted: AddRequest, namespace: str, pools: Sequence[Pool]
+        self, error: CniError, request: AddRequest, namespace: str, pools: Sequence[Pool]
     ) -> CniError:
         """
         Returns the error with the same code, and with advice that fits the state of the NAD.
 
         Args:
             error: The node's rejection.
-            wanted: The rejected request.
+            request: The rejected request.
             namespace: The namespace of the pod.
             pools: All pools of the request's network.
         """
         message, details = error.message, error.details
-        uncovered = _find_uncovered(wanted, pools)
+        uncovered = _find_uncovered(request, pools)
         if uncovered:
-            network = "" if wanted.address_space == DEFAULT_NETWORK else f" of network {wanted.address_space}"
+            network = (
+                "" if request.address_space == DEFAULT_NETWORK else f" of network {request.address_space}"
+            )
             missing = f"no pool{network} contains {listed([format_range(*part) for part in uncovered])}"
             message = missing
             if error.code is Code.EXHAUSTED:
                 message = f"the range has no free address, and {missing}"
         published = await self._read()
-        if problem := _find_problem(published, wanted, namespace):
+        if problem := _find_problem(published, request, namespace):
             details = f"NetworkAttachmentDefinition {problem.nad}: {problem.reason}: {problem.message}"
         elif uncovered:
-            details = _advise(published, wanted)
+            details = _advise(published, request)
         return CniError(error.code, message, details)
 
     async def _read(self) -> NadProblems | _Missing:
@@ -106,41 +108,43 @@ class NadStatus:
         return decode_problems(config_map) or _Missing.UNKNOWN
 
 
-def _find_uncovered(wanted: AddRequest, pools: Sequence[Pool]) -> list[tuple[Family, Range]]:
+def _find_uncovered(request: AddRequest, pools: Sequence[Pool]) -> list[tuple[Family, Range]]:
     """Returns the requested addresses that are in no pool."""
     uncovered: list[tuple[Family, Range]] = []
     for family in Family:
         covered = union(part.range for pool in pools for part in pool.ranges if part.family is family)
-        requested = union(part for want in wanted.wants if want.family is family for part in want.within)
+        requested = union(part for want in request.wants if want.family is family for part in want.within)
         uncovered += [(family, part) for part in subtract(requested, covered)]
     return uncovered
 
 
-def _find_problem(published: NadProblems | _Missing, wanted: AddRequest, namespace: str) -> NadProblem | None:
+def _find_problem(
+    published: NadProblems | _Missing, request: AddRequest, namespace: str
+) -> NadProblem | None:
     """Returns the problem of the request's NAD. Among identical NADs, the pod's namespace is preferred."""
     if isinstance(published, _Missing):
         return None
-    fingerprint = summarize_ipam(wanted.network, wanted.ipam).fingerprint
+    fingerprint = summarize_ipam(request.network, request.ipam).fingerprint
     matching = (problem for problem in published.problems if problem.fingerprint == fingerprint)
     return min(matching, key=lambda problem: not problem.nad.startswith(f"{namespace}/"), default=None)
 
 
-def _advise(published: NadProblems | _Missing, wanted: AddRequest) -> str:
+def _advise(published: NadProblems | _Missing, request: AddRequest) -> str:
     """Returns the advice for addresses that are in no pool, if no problem is published for their NAD."""
     if published is _Missing.UNKNOWN:
-        return _NEUTRAL
+        return _GENERAL_ADVICE
     settings = "manual: true, gateway: none"
-    if wanted.address_space != DEFAULT_NETWORK:
-        settings += f", network: {wanted.address_space}"
-    if not wanted.ipam.spans:
+    if request.address_space != DEFAULT_NETWORK:
+        settings += f", network: {request.address_space}"
+    if not request.ipam.spans:
         return (
             "the NetworkAttachmentDefinition has no range, so create a WeavePool for the subnet of its "
             f"static IPs, with spec: {{ranges: [SUBNET], {settings}}}"
         )
     if isinstance(published, _Missing):
-        ranges = ", ".join(format_range(span.family, span.addresses) for span in wanted.ipam.spans)
+        ranges = ", ".join(format_range(span.family, span.addresses) for span in request.ipam.spans)
         return (
             "set the Helm value secondaryNetworks.enabled=true so that the controller creates the pool, or "
             f"create a WeavePool with spec: {{ranges: [{ranges}], {settings}}}"
         )
-    return _NEUTRAL if published.omitted else _WAIT
+    return _GENERAL_ADVICE if published.omitted else _WAIT_ADVICE

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from cni.codes import CniError, Code
 from cni.environ import IDENTIFIER, Verb, is_ifname
-from cni.fields import Block, wrong
+from cni.fields import Block, reject_config
 from ring.address import Family
 from weaveipam.core.protocol.text import decode_text
 
@@ -27,7 +27,7 @@ The supported versions of the CNI specification, oldest first. Keep `native/shim
 A configuration without a version is treated as the oldest one, as in libcni.
 """
 
-ONE_OF_EACH_FAMILY = ("0.1.0", "0.2.0")
+SINGLE_ADDRESS_VERSIONS = ("0.1.0", "0.2.0")
 """The versions whose results can contain only one IPv4 and one IPv6 address."""
 
 FALLBACK_VERSION = "1.0.0"
@@ -110,7 +110,7 @@ def read_network(verb: Verb, stdin: bytes) -> Network:
         _check_version(verb, version)
     name = document.get("name")
     if not isinstance(name, str) or not IDENTIFIER.fullmatch(name) or len(name) > NAME_CHARACTERS_MAX:
-        wrong("name", f"expected letters, digits, '_', '.' and '-', at most {NAME_CHARACTERS_MAX}")
+        reject_config("name", f"expected letters, digits, '_', '.' and '-', at most {NAME_CHARACTERS_MAX}")
     return Network(name, str(version), document)
 
 
@@ -136,7 +136,7 @@ def read_previous_result(network: Network) -> frozenset[tuple[Family, int]]:
         CniError: code 7; `prevResult` is missing or malformed.
     """
     if not isinstance(network.document.get("prevResult"), dict):
-        wrong("prevResult", "expected the result of the ADD")
+        reject_config("prevResult", "expected the result of the ADD")
     addresses = network.document.table("prevResult").tables("ips")
     return frozenset(address.interface("address")[:2] for address in addresses)
 
@@ -156,11 +156,11 @@ def read_valid_attachments(network: Network) -> tuple[str, ...]:
     if not name:
         if any(key.lower() in names for key in network.document.values):
             return ()
-        wrong("cni.dev/valid-attachments", "missing. Without it, all addresses would be released")
+        reject_config("cni.dev/valid-attachments", "missing. Without it, all addresses would be released")
     keys: set[str] = set()
     for entry in network.document.tables(name):
         container_id, ifname = entry.text("containerID"), entry.text("ifname")
         if not IDENTIFIER.fullmatch(container_id) or not is_ifname(ifname):
-            wrong(name, "an entry has no container or no interface")
+            reject_config(name, "an entry has no container or no interface")
         keys.add(network.key(container_id, ifname))
     return tuple(sorted(keys))

@@ -27,7 +27,7 @@ from typing import NamedTuple, TypeVar
 from cni import result
 from cni.add_request import AddRequest, apply_annotations, for_interface, read_request
 from cni.annotations import (
-    NOTHING,
+    NO_CHOICE,
     PRIMARY_INTERFACE,
     TIED_TO_STATEFULSET,
     Choice,
@@ -47,7 +47,7 @@ from cni.gateways import (
 )
 from cni.ipam import Ipam
 from cni.lastroutes import LastRoutes
-from cni.latepods import LatePod, LatePods, chosen_without_pod, sticky_address_lost
+from cni.latepods import LatePod, LatePods, late_pod_event, lost_address_event
 from cni.nadstatus import NadStatus
 from cni.netconf import (
     VERSIONS,
@@ -58,7 +58,14 @@ from cni.netconf import (
     version_of,
 )
 from cni.resolvconf import read_resolv_conf
-from cni.routed import await_routes, last_known, reject_unrouted, routable_by, routed_by, routes_of
+from cni.routed import (
+    await_routes,
+    last_known_routes,
+    read_routes,
+    reject_unrouted,
+    routable_pools,
+    routed_ranges,
+)
 from cni.virtual_machines import machine_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
@@ -80,7 +87,7 @@ from weaveipam.core.protocol.requests.allocation import (
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, STATEFUL_POD_LABEL, Allocation, Pool
-from weaveipam.daemon.kubernetes.pod_cache import Found, Late, Namespace, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup, TimedOutLookup
 from weaveipam.kube.events import Event
 
 A = TypeVar("A", Allocated, Allocations, Released, LookupResult, Networks, Status, PoolList)
@@ -94,7 +101,7 @@ CLAIM_S = 2.0
 NEW_POOL_S = 2.0
 """Seconds to wait for a pool that an annotation refers to, but that this daemon does not know yet."""
 
-Find = Callable[[str, str, str], Awaitable[Found]]
+Find = Callable[[str, str, str], Awaitable[PodLookup]]
 """Looks up a pod by its namespace, name and UID."""
 
 
@@ -103,7 +110,7 @@ class PodInfo(NamedTuple):
 
     subject: Subject
     """The pod's name and labels, which the selectors of pools match."""
-    choice: Choice = NOTHING
+    choice: Choice = NO_CHOICE
     """What the annotations of the pod and its namespace request."""
     elapsed_s: float = 0.0
     """Seconds of `WAIT_S` that are already spent."""
@@ -181,8 +188,8 @@ class Plugin:
             environment = parse_environment(call.environ)
             return CniReply(0, await self._dispatch(environment, call))
         except CniError as error:
-            again = error.code is Code.TRY_LATER
-            return CniReply(1, result.format_error(version_of(call.stdin), error), again, error)
+            is_retryable = error.code is Code.TRY_LATER
+            return CniReply(1, result.format_error(version_of(call.stdin), error), is_retryable, error)
 
     async def _dispatch(self, environment: Environment, call: Call) -> bytes:
         """Runs the call's command, and returns what the binary prints. Only ADD and VERSION have output."""
@@ -221,23 +228,27 @@ class Plugin:
             problem = "the API server has not returned this pod's metadata, and wait_for_api_server is set"
             raise CniError(Code.TRY_LATER, problem, "the pod starts when the API server responds")
 
-        wanted = apply_annotations(configured, pod.choice)
+        add_request = apply_annotations(configured, pod.choice)
         if pod.claim is None or self._claims is None:
-            allocation = await self._allocate(environment, wanted, pod)
+            allocation = await self._allocate(environment, add_request, pod)
         else:
-            allocation = await self._allocate_for_claim(environment, wanted, pod, self._claims)
+            allocation = await self._allocate_for_claim(environment, add_request, pod, self._claims)
         if pod.is_late:
             # The pod starts anyway. Once the API server responds, it is warned if that made a difference.
-            is_wrong = partial(self._would_allocate_differently, environment, configured, pod, allocation)
-            self._warn_pod(environment, pod, chosen_without_pod(environment.ifname), is_wrong)
+            needs_warning = partial(
+                self._would_allocate_differently, environment, configured, pod, allocation
+            )
+            self._warn_pod(environment, pod, late_pod_event(environment.ifname), needs_warning)
 
         # This costs another request, so it is skipped unless a gateway may have to be left out.
-        if any(may_have_default_gateway(wanted.ipam, given) for given in allocation.client_addresses):
-            names = tuple({given.pool for given in allocation.client_addresses})
+        if any(
+            may_have_default_gateway(add_request.ipam, assigned) for assigned in allocation.client_addresses
+        ):
+            names = tuple({assigned.pool for assigned in allocation.client_addresses})
             listing = _expect(PoolList, await self._ask(GetPools(only=names)))
             pools = (use.pool for use in listing.pools)
-            allocation = without_default_gateways(wanted.ipam, allocation, pools)
-        return result.format_result(wanted.network, wanted.ipam, dns, allocation)
+            allocation = without_default_gateways(add_request.ipam, allocation, pools)
+        return result.format_result(add_request.network, add_request.ipam, dns, allocation)
 
     async def _choose_address_space(self, ipam: Ipam) -> str:
         """Returns the weaveipam network (not the CNI network) that a configuration selects."""
@@ -246,28 +257,28 @@ class Plugin:
         if not ipam.network_name:
             return DEFAULT_NETWORK
         # whereabouts' `network_name` selects a network only if one with that name exists.
-        found = _expect(Networks, await self._ask(GetNetworks(only=ipam.network_name)))
-        return ipam.network_name if found.networks else DEFAULT_NETWORK
+        listing = _expect(Networks, await self._ask(GetNetworks(only=ipam.network_name)))
+        return ipam.network_name if listing.networks else DEFAULT_NETWORK
 
-    async def _confirm_address_space(self, wanted: AddRequest) -> None:
+    async def _confirm_address_space(self, add_request: AddRequest) -> None:
         """Fails if the daemon learned of the network in `network_name` while the allocation was waiting."""
-        chosen = await self._choose_address_space(wanted.ipam)
-        if chosen != wanted.address_space:
+        chosen = await self._choose_address_space(add_request.ipam)
+        if chosen != add_request.address_space:
             raise CniError(Code.TRY_LATER, f"the daemon has just learned of network {chosen}", "try again")
 
-    async def _allocate(self, environment: Environment, wanted: AddRequest, pod: PodInfo) -> Allocation:
+    async def _allocate(self, environment: Environment, add_request: AddRequest, pod: PodInfo) -> Allocation:
         """Allocates addresses for the pod. If the pod cannot use one of them, releases them all and fails."""
-        key = wanted.network.key(environment.container_id, environment.ifname)
+        key = add_request.network.key(environment.container_id, environment.ifname)
         name = f"{pod.subject.namespace}/{pod.subject.name}" if pod.subject.name else ""
-        sticky = await self._choose_sticky(environment, wanted, pod, name)
+        sticky = await self._choose_sticky(environment, add_request, pod, name)
         # The last known routes may be outdated, so they only steer the choice of pools. Only the current
         # routes can reject an address.
-        current_routes = routes_of(wanted.network)
-        known_routes = last_known(wanted.network, current_routes, self._last_routes)
+        current_routes = read_routes(add_request.network)
+        known_routes = last_known_routes(add_request.network, current_routes, self._last_routes)
         request = Allocate(
             key,
-            wanted.address_space,
-            wants=wanted.wants,
+            add_request.address_space,
+            wants=add_request.wants,
             labels=environment.args.labels + sticky.labels,
             wait_s=WAIT_S - pod.elapsed_s,
             name=name,
@@ -276,26 +287,26 @@ class Plugin:
             shared=sticky.shared,
             exchange=True,
             subject=pod.subject,
-            gateways=wanted.gateways,
-            other_families=wanted.other_families,
-            other_pools=wanted.other_pools,
-            routed=routed_by(known_routes),
-            routable=routable_by(known_routes),
+            gateways=add_request.gateways,
+            other_families=add_request.other_families,
+            other_pools=add_request.other_pools,
+            routed=routed_ranges(known_routes),
+            routable=routable_pools(known_routes),
         )
-        is_static = any(want.within for want in wanted.wants)
+        is_static = any(want.within for want in add_request.wants)
         try:
-            response = _expect(Allocated, await self._ask(request), named=is_static)
+            response = _expect(Allocated, await self._ask(request), is_static=is_static)
         except CniError as error:
-            raise await self._explain_rejection(error, environment, wanted, pod) from None
+            raise await self._explain_rejection(error, environment, add_request, pod) from None
         allocation = response.allocation
         # `_allocate_for_claim` replaces a claim's addresses on purpose, which needs no warning.
         if response.lost and not (is_static and pod.claim):
-            self._warn_pod(environment, pod, sticky_address_lost(environment.ifname, response))
+            self._warn_pod(environment, pod, lost_address_event(environment.ifname, response))
 
         try:
-            await self._confirm_address_space(wanted)
-            check_gateways(wanted.ipam, allocation)
-            newer_routes = await await_routes(wanted.network, known_routes, allocation)
+            await self._confirm_address_space(add_request)
+            check_gateways(add_request.ipam, allocation)
+            newer_routes = await await_routes(add_request.network, known_routes, allocation)
             if newer_routes is not known_routes:
                 current_routes = newer_routes
             reject_unrouted(current_routes, allocation)
@@ -305,35 +316,39 @@ class Plugin:
         return allocation
 
     async def _explain_rejection(
-        self, error: CniError, environment: Environment, wanted: AddRequest, pod: PodInfo
+        self, error: CniError, environment: Environment, add_request: AddRequest, pod: PodInfo
     ) -> CniError:
         """Adds the state of the NetworkAttachmentDefinition and the pod's annotations to an error."""
         is_secondary = environment.ifname != PRIMARY_INTERFACE
-        if is_secondary and error.code in {Code.BAD_CONFIG, Code.EXHAUSTED} and not wanted.names_pools:
+        if (
+            is_secondary
+            and error.code in {Code.BAD_CONFIG, Code.EXHAUSTED}
+            and not add_request.specifies_pools
+        ):
             with suppress(CniError):  # keep the original error if the pools cannot be listed
-                pools = await self._list_pools(wanted.address_space, wait_s=0.0)
-                error = await self._nad_status.explain(error, wanted, pod.subject.namespace, pools)
+                pools = await self._list_pools(add_request.address_space, wait_s=0.0)
+                error = await self._nad_status.explain(error, add_request, pod.subject.namespace, pools)
         return pod.choice.explain(error)
 
     async def _allocate_for_claim(
-        self, environment: Environment, wanted: AddRequest, pod: PodInfo, claims: ClaimStatuses
+        self, environment: Environment, add_request: AddRequest, pod: PodInfo, claims: ClaimStatuses
     ) -> Allocation:
         """Allocates the addresses of the pod's IPAMClaim, and records the outcome in the claim's status."""
         assert pod.claim is not None, "the caller has checked this"
         claim = (pod.claim.namespace, pod.claim.name)
         try:
-            allocation = await self._allocate(environment, wanted, pod)
+            allocation = await self._allocate(environment, add_request, pod)
             # The claim's sticky name is lost if its node and all electors lose their disks. The status
             # still lists the old addresses then, so try to get those back.
             in_status = await claims.read_addresses(claim, CLAIM_S - pod.elapsed_s)
-            if old_addresses := wants_to_restore(wanted, allocation, in_status):
-                await self._release(wanted.network.key(environment.container_id, environment.ifname))
+            if old_addresses := wants_to_restore(add_request, allocation, in_status):
+                await self._release(add_request.network.key(environment.container_id, environment.ifname))
                 pod = pod._replace(elapsed_s=WAIT_S - CLAIM_S)  # leaves CLAIM_S for each attempt
-                restoring = wanted._replace(wants=old_addresses, other_families=False)
+                restoring = add_request._replace(wants=old_addresses, other_families=False)
                 try:
                     allocation = await self._allocate(environment, restoring, pod)
                 except CniError:  # another pod has the old addresses
-                    allocation = await self._allocate(environment, wanted, pod)
+                    allocation = await self._allocate(environment, add_request, pod)
         except CniError as error:
             claims.record_failure(claim, pod.subject.name, error)
             raise
@@ -350,21 +365,25 @@ class Plugin:
             return PodInfo(subject)
         loop = asyncio.get_running_loop()
         started_at = loop.time()
-        found = await self._find(subject.namespace, subject.name, labels.get("uid", ""))
-        pod = await self._parse_pod(found, subject, environment.ifname, address_space)
+        lookup = await self._find(subject.namespace, subject.name, labels.get("uid", ""))
+        pod = await self._parse_pod(lookup, subject, environment.ifname, address_space)
         return pod._replace(elapsed_s=round(loop.time() - started_at, 1))
 
-    async def _parse_pod(self, found: Found, subject: Subject, ifname: str, address_space: str) -> PodInfo:
+    async def _parse_pod(
+        self, lookup: PodLookup, subject: Subject, ifname: str, address_space: str
+    ) -> PodInfo:
         """Extracts the labels, the annotations and the claim that apply to one interface."""
-        choice = read_annotations(found, ifname)
+        choice = read_annotations(lookup, ifname)
         if has_cidrs(choice):  # annotations can specify pools by CIDR, but the node needs their names
             try:
                 choice = resolve_cidrs(choice, await self._list_pools(address_space, wait_s=0.0))
             except CniError:  # the pool may have been created on another daemon a moment ago
                 choice = resolve_cidrs(choice, await self._list_pools(address_space, wait_s=NEW_POOL_S))
-        subject = replace(subject, labels=_labels_of(found.pod), namespace_labels=_labels_of(found.namespace))
-        claim = None if found.pod is None else claim_of(found.pod, ifname)
-        return PodInfo(subject, choice, claim=claim, is_late=isinstance(found, Late))
+        subject = replace(
+            subject, labels=_labels_of(lookup.pod), namespace_labels=_labels_of(lookup.namespace)
+        )
+        claim = None if lookup.pod is None else claim_of(lookup.pod, ifname)
+        return PodInfo(subject, choice, claim=claim, is_late=isinstance(lookup, TimedOutLookup))
 
     async def _list_pools(self, network: str, wait_s: float) -> tuple[Pool, ...]:
         listing = _expect(PoolList, await self._ask(GetPools(wait_s=wait_s)))
@@ -375,7 +394,7 @@ class Plugin:
         environment: Environment,
         pod: PodInfo,
         event: Event,
-        only_if: Callable[[Found], Awaitable[bool]] | None = None,
+        only_if: Callable[[PodLookup], Awaitable[bool]] | None = None,
     ) -> None:
         """Queues a warning event for the pod. `only_if` is evaluated when the API server has responded."""
         if self._pod_warnings is None:
@@ -389,7 +408,7 @@ class Plugin:
         configured: AddRequest,
         assumed: PodInfo,
         allocation: Allocation,
-        found: Found,
+        lookup: PodLookup,
     ) -> bool:
         """
         Returns whether a successful lookup would have given the pod other pools, IPs or a sticky name.
@@ -399,16 +418,16 @@ class Plugin:
             configured: The request in the network configuration, without annotations.
             assumed: What the ADD knew about the pod.
             allocation: What the pod received.
-            found: The pod and its namespace, as the API server describes them now.
+            lookup: The pod and its namespace, as the API server describes them now.
         """
         try:
-            actual = await self._parse_pod(found, assumed.subject, environment.ifname, allocation.network)
+            actual = await self._parse_pod(lookup, assumed.subject, environment.ifname, allocation.network)
             pools = await self._predict_pools(configured, actual, allocation)
             if actual.choice.addresses != assumed.choice.addresses:
                 return True
             if actual.choice.sticky != assumed.choice.sticky or actual.claim != assumed.claim:
                 return True
-            if pools == [given.pool for given in allocation.client_addresses]:
+            if pools == [assigned.pool for assigned in allocation.client_addresses]:
                 return False
             if actual.choice != assumed.choice:
                 return True
@@ -420,47 +439,51 @@ class Plugin:
 
     async def _predict_pools(self, configured: AddRequest, pod: PodInfo, allocation: Allocation) -> list[str]:
         """Returns the pools that a dry run of the ADD chooses now. Empty if it is rejected."""
-        wanted = apply_annotations(configured, pod.choice)
-        known_routes = last_known(configured.network, routes_of(configured.network), self._last_routes)
+        add_request = apply_annotations(configured, pod.choice)
+        known_routes = last_known_routes(
+            configured.network, read_routes(configured.network), self._last_routes
+        )
         request = Allocate(
             allocation.key,
             allocation.network,
-            wants=wanted.wants,
+            wants=add_request.wants,
             subject=pod.subject,
-            other_families=wanted.other_families,
-            other_pools=wanted.other_pools,
-            routed=routed_by(known_routes),
-            routable=routable_by(known_routes),
+            other_families=add_request.other_families,
+            other_pools=add_request.other_pools,
+            routed=routed_ranges(known_routes),
+            routable=routable_pools(known_routes),
             dry_run=True,
         )
         response = await self._ask(request)
         if not isinstance(response, Allocated):
             return []
-        return [given.pool for given in response.allocation.client_addresses]
+        return [assigned.pool for assigned in response.allocation.client_addresses]
 
     # ADD: sticky addresses
 
     async def _choose_sticky(
-        self, environment: Environment, wanted: AddRequest, pod: PodInfo, pod_name: str
+        self, environment: Environment, add_request: AddRequest, pod: PodInfo, pod_name: str
     ) -> Sticky:
         """Decides whether the addresses are sticky. A claim overrides annotations, which override `ipam`."""
         if pod.claim is not None:
             return Sticky(claim_name(pod.claim.namespace, pod.claim.name), shared=pod.claim.shared)
         annotation = pod.choice.sticky
         if annotation is None:
-            is_sticky = bool(pod_name) and wanted.ipam.sticks_to(pod_name)
+            is_sticky = bool(pod_name) and add_request.ipam.is_sticky_pod(pod_name)
         elif annotation.values == (TIED_TO_STATEFULSET,):
             # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
-            name = await self._choose_sticky_name(environment, wanted, pod_name)
+            name = await self._choose_sticky_name(environment, add_request, pod_name)
             return Sticky(name, labels=((STATEFUL_POD_LABEL, pod_name),))
         else:
             is_sticky = annotation.values == ("true",)
         if not is_sticky:
             return Sticky()
-        name = await self._choose_sticky_name(environment, wanted, pod_name)
+        name = await self._choose_sticky_name(environment, add_request, pod_name)
         return Sticky(name, shared=bool(machine_of(pod_name)))
 
-    async def _choose_sticky_name(self, environment: Environment, wanted: AddRequest, pod_name: str) -> str:
+    async def _choose_sticky_name(
+        self, environment: Environment, add_request: AddRequest, pod_name: str
+    ) -> str:
         """
         Returns the name under which an interface keeps its addresses.
 
@@ -470,10 +493,12 @@ class Plugin:
         machine = machine_of(pod_name)
         if machine:  # a VM's pod gets a new name on every restart and migration, so use the VM's name
             return f"{machine}/{environment.ifname}"
-        found = await self._ask(Lookup(address=name_address_of(pod_name), network=wanted.address_space))
-        if not isinstance(found, LookupResult) or found.allocation is None:
+        response = await self._ask(
+            Lookup(address=name_address_of(pod_name), network=add_request.address_space)
+        )
+        if not isinstance(response, LookupResult) or response.allocation is None:
             return pod_name
-        holder, _, ifname = found.allocation.key.rpartition("/")
+        holder, _, ifname = response.allocation.key.rpartition("/")
         container_id = holder.rpartition("/")[2]
         if container_id == environment.container_id and ifname != environment.ifname:
             return f"{pod_name}/{environment.ifname}"
@@ -509,12 +534,14 @@ class Plugin:
         if allocation is None:
             raise CniError(Code.NOTHING_HELD, f"{key} holds no address", "run DEL and ADD again")
         missing = [
-            given
-            for given in allocation.client_addresses
-            if (given.family, given.range.start) not in previous
+            assigned
+            for assigned in allocation.client_addresses
+            if (assigned.family, assigned.range.start) not in previous
         ]
         if missing:
-            addresses = ", ".join(format_address(given.family, given.range.start) for given in missing)
+            addresses = ", ".join(
+                format_address(assigned.family, assigned.range.start) for assigned in missing
+            )
             raise CniError(
                 Code.DIFFERENT,
                 f"{key} holds {addresses}, which is missing in prevResult",
@@ -529,23 +556,23 @@ class Plugin:
             raise CniError(Code.NOT_AVAILABLE, f"the daemon is not ready: {why}", "see `weaveipam status`")
 
 
-def _labels_of(found: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | None:
+def _labels_of(item: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | None:
     """Returns an object's labels as `Subject` has them. None means unknown, which differs from no labels."""
-    if found is None:
+    if item is None:
         return None
-    return tuple(sorted(found.labels.items()))
+    return tuple(sorted(item.labels.items()))
 
 
-def _expect(kind: type[A], response: Response, *, named: bool = False) -> A:
+def _expect(kind: type[A], response: Response, *, is_static: bool = False) -> A:
     """
     Narrows the node's response to the type that its request returns.
 
-    `named` is passed to `error_for_refusal`.
+    `is_static` is passed to `error_for_refusal`.
 
     Raises:
         CniError: the node rejected the request.
     """
     if isinstance(response, Refusal):
-        raise error_for_refusal(response, named=named)
+        raise error_for_refusal(response, is_static=is_static)
     assert isinstance(response, kind), f"{type(response).__name__} is not a response to this request"
     return response

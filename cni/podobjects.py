@@ -21,7 +21,7 @@ from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
-from weaveipam.daemon.kubernetes.pod_cache import MIRRORED, Pod, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION, Pod, PodCache
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError
 
@@ -43,11 +43,11 @@ class PodObjects:
         self._confirmed: frozenset[UnallocatedPod] = frozenset()
         """The unallocated pods that two consecutive checks found, and that a fresh list confirmed."""
 
-    def without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
+    def find_orphans(self, allocations: Iterable[Allocation]) -> list[Allocation]:
         """Returns the allocations whose pods are not in the cache."""
         return _find_orphans(allocations, self._pod_cache.pods())
 
-    async def still_without_pod(self, allocations: Iterable[Allocation]) -> list[Allocation]:
+    async def confirm_orphans(self, allocations: Iterable[Allocation]) -> list[Allocation]:
         """Returns the allocations whose pods are not in a fresh list. Empty if the API server fails."""
         return _find_orphans(allocations, await self._list_pods())
 
@@ -59,23 +59,23 @@ class PodObjects:
         later than the node does.
         """
         allocated = _by_address(allocations)
-        found = await self._find_unallocated(self._pod_cache.pods(), allocated)
-        twice, self._suspected = found & self._suspected, found
-        if twice - self._confirmed:
-            twice &= self._confirmed | await self._find_unallocated(await self._list_pods(), allocated)
-        for pod, address, holder in sorted(twice - self._confirmed):
+        suspects = await self._find_unallocated(self._pod_cache.pods(), allocated)
+        repeated, self._suspected = suspects & self._suspected, suspects
+        if repeated - self._confirmed:
+            repeated &= self._confirmed | await self._find_unallocated(await self._list_pods(), allocated)
+        for pod, address, holder in sorted(repeated - self._confirmed):
             detail = (
                 f"this address is allocated to {holder or 'nobody'}, so another pod can have it too. Delete "
                 "the pod: it gets another address when it is created again"
             )
             self._report(Report.warning("pod-unallocated", pod=pod, address=address, detail=detail))
-        self._confirmed = twice
-        return tuple(sorted(twice))
+        self._confirmed = repeated
+        return tuple(sorted(repeated))
 
     async def _find_unallocated(
         self, pods: Iterable[Pod], allocated: Mapping[Address, Sequence[Allocation]]
     ) -> frozenset[UnallocatedPod]:
-        found = set()
+        suspects = set()
         for pod in pods:
             if pod.host_network or pod.phase in TERMINAL_PHASES or pod.deleted_at:
                 continue
@@ -85,15 +85,17 @@ class PodObjects:
                 if any(_belongs_to(holder, pod) for holder in holders):
                     continue
                 # In another network, the same address may belong to an unrelated VLAN.
-                allocation = next((each for each in holders if each.network == DEFAULT_NETWORK), None)
+                allocation = next((holder for holder in holders if holder.network == DEFAULT_NETWORK), None)
                 if allocation is None and isinstance(await self._ask(Lookup(address=address)), LookupResult):
-                    found.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text))
+                    suspects.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text))
                 elif allocation is not None and _belongs_to(allocation, pod) is False:
-                    found.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text, allocation.key))
-        if any(not each.holder for each in found):
+                    suspects.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text, allocation.key))
+        if any(not suspect.holder for suspect in suspects):
             parts = await self._pool_ranges()
-            found = {each for each in found if each.holder or not _is_reserved(each.address, parts)}
-        return frozenset(found)
+            suspects = {
+                suspect for suspect in suspects if suspect.holder or not _is_reserved(suspect.address, parts)
+            }
+        return frozenset(suspects)
 
     async def _pool_ranges(self) -> list[PoolRange]:
         """Returns the ranges of all pools in the default network."""
@@ -118,9 +120,9 @@ def _find_orphans(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> lis
     """
     if not pods:
         return []
-    uids = {uid for pod in pods for uid in (pod.uid, pod.annotations.get(MIRRORED))}
+    uids = {uid for pod in pods for uid in (pod.uid, pod.annotations.get(MIRROR_ANNOTATION))}
     names = {(pod.namespace, pod.name) for pod in pods}
-    found = []
+    orphans = []
     for allocation in allocations:
         if attachment_of(allocation.key) is None:
             continue
@@ -129,8 +131,8 @@ def _find_orphans(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> lis
         # Imported allocations have no UID, so they are matched by name.
         is_orphan = (uid not in uids) if uid else (all(name) and name not in names)
         if is_orphan:
-            found.append(allocation)
-    return found
+            orphans.append(allocation)
+    return orphans
 
 
 def _is_reserved(text: str, parts: Iterable[PoolRange]) -> bool:
@@ -159,9 +161,9 @@ def _belongs_to(allocation: Allocation, pod: Pod) -> bool | None:
 
 def _by_address(allocations: Iterable[Allocation]) -> dict[Address, list[Allocation]]:
     """Returns the allocations that containers currently use, by address. Each network has at most one."""
-    found: dict[Address, list[Allocation]] = {}
+    by_address: dict[Address, list[Allocation]] = {}
     for allocation in allocations:
         if not allocation.is_idle:
             for assigned in allocation.client_addresses:
-                found.setdefault((assigned.family, assigned.range.start), []).append(allocation)
-    return found
+                by_address.setdefault((assigned.family, assigned.range.start), []).append(allocation)
+    return by_address

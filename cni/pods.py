@@ -95,7 +95,7 @@ async def _run_checks(
     """Releases addresses from earlier boots even if no runtime calls, and then checks for vanished pods."""
     await asyncio.sleep(settled_s)
     try:
-        await boots.begin()
+        await boots.release_earlier_boots()
         if claims is not None:
             await claims.resume()
     except Exception as error:  # noqa: BLE001  # the first CNI call tries again
@@ -139,15 +139,14 @@ class BootTracker:
 
         The first request that is not part of a DEL releases the addresses from earlier boots beforehand.
         """
-        if not self._has_released and not isinstance(
-            request, Release | GetAllocations
-        ):  # the requests of a DEL
-            await self.begin()
+        # A DEL only makes these two kinds of requests.
+        if not self._has_released and not isinstance(request, Release | GetAllocations):
+            await self.release_earlier_boots()
         if isinstance(request, Allocate) and self._boot:
             request = replace(request, boot=self._boot)
         return await self._ask(request)
 
-    async def begin(self) -> None:
+    async def release_earlier_boots(self) -> None:
         """Releases the addresses of pods from earlier boots, unless that has already been done."""
         async with self._release_lock:
             if self._has_released:
@@ -163,9 +162,7 @@ class BootTracker:
                 )
 
     async def record(self) -> None:
-        """
-        Tags allocations that have no boot ID, such as imported ones, so that a reboot releases them too.
-        """
-        await self.begin()
+        """Tags allocations without a boot ID, such as imported ones, so that a reboot releases them."""
+        await self.release_earlier_boots()
         if self._boot:
             await self._ask(Collect(CNI, (), network=None, boot=self._boot))

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import TypeAlias
 
-from cni.fields import Block, interface_of, subnet_of, wrong
+from cni.fields import Block, interface_of, reject_config, subnet_of
 from cni.knownkeys import BOUNDED_RANGE, RANGE, reject_unknown_keys
 from ring.address import Family, Range, format_range, subtract
 from weaveipam.config.range_drafts import link_of
@@ -52,7 +52,7 @@ class Span:
         """Whether the range omits more of its subnet than the network, gateway and broadcast addresses."""
         return self.addresses.size < (1 << (self.family.bits - self.prefix_length)) - 3
 
-    def gives(self, family: Family, address: int) -> bool:
+    def can_provide(self, family: Family, address: int) -> bool:
         """Returns whether an address can be allocated from this range."""
         return family is self.family and any(address in part for part in self.free)
 
@@ -81,12 +81,12 @@ def read_range_sets(ipam: Block, runtime: Block, more: Sequence[RangeSet] = ()) 
     )
     spans = [span for range_set in sets for span in range_set]
     if len(spans) > RANGES_MAX:
-        wrong("ipam.ranges", f"{len(spans)} ranges; at most {RANGES_MAX} are allowed")
+        reject_config("ipam.ranges", f"{len(spans)} ranges; at most {RANGES_MAX} are allowed")
     spans.sort(key=lambda span: (span.family, span.addresses))
     for before, other in pairwise(spans):
         overlap = before.addresses.meet(other.addresses)
         if before.family is other.family and overlap is not None:
-            wrong("ipam.ranges", f"two of them hold {format_range(before.family, overlap)}")
+            reject_config("ipam.ranges", f"two of them hold {format_range(before.family, overlap)}")
     return sets
 
 
@@ -169,7 +169,7 @@ def require_free_address(span: Span, block: Block) -> Span:
         CniError: code 7; all addresses in the range are excluded.
     """
     if not span.free:
-        wrong(block.place.rstrip("."), "has no free address: each is excluded, or the gateway")
+        reject_config(block.place.rstrip("."), "has no free address: each is excluded, or the gateway")
     return span
 
 

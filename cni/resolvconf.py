@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cni.fields import wrong
+from cni.fields import reject_config
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes
 
@@ -35,17 +35,17 @@ def read_resolv_conf(path: str, environ: Mapping[str, str]) -> Attributes:
         return NO_ATTRIBUTES
     problem = environ.get(ERROR_VARIABLE)
     if problem is not None:
-        wrong("ipam.resolvConf", f"cannot read {path!r} on the host: {problem}")
+        reject_config("ipam.resolvConf", f"cannot read {path!r} on the host: {problem}")
     content = environ.get(CONTENT_VARIABLE)
     if content is None:
-        wrong(
+        reject_config(
             "ipam.resolvConf",
             f"the CNI plugin did not send {path!r}. Run weaveipam cni install to upgrade it",
         )
     try:
         return _parse(content.encode("utf-8", "surrogateescape"))
     except ValueError as error:
-        wrong("ipam.resolvConf", f"cannot read {path!r}: {error}")
+        reject_config("ipam.resolvConf", f"cannot read {path!r}: {error}")
 
 
 def _parse(content: bytes) -> Attributes:

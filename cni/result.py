@@ -15,7 +15,7 @@ from typing import Any
 from cni.codes import CniError
 from cni.gateways import link_settings
 from cni.ipam import Ipam, Route
-from cni.netconf import ONE_OF_EACH_FAMILY, VERSIONS, Network
+from cni.netconf import SINGLE_ADDRESS_VERSIONS, VERSIONS, Network
 from ring.address import Family, format_address
 from weaveipam.config.pool_printer import attributes_table
 from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
@@ -25,7 +25,7 @@ def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: All
     """Returns the result of an ADD. A repeated call gets the same result."""
     result: dict[str, Any] = {"cniVersion": network.version}
     routes = _usable_routes(ipam, allocation) or _routes_of(allocation)
-    if network.version in ONE_OF_EACH_FAMILY:
+    if network.version in SINGLE_ADDRESS_VERSIONS:
         result.update(_format_by_family(ipam, routes, allocation))
     else:
         result["ips"] = [
@@ -36,7 +36,7 @@ def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: All
     # The configured DNS settings take precedence, followed by those of the first address whose pool has any.
     tables = (
         attributes_table(attributes)
-        for attributes in (dns, *(given.attributes for given in allocation.client_addresses))
+        for attributes in (dns, *(assigned.attributes for assigned in allocation.client_addresses))
     )
     dns_settings: dict[str, Any] = next((table["dns"] for table in tables if "dns" in table), {})
     if dns_settings or network.version < "1.0.0":
@@ -46,14 +46,14 @@ def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: All
 
 def _format_by_family(ipam: Ipam, routes: Sequence[Route], allocation: Allocation) -> dict[str, Any]:
     """Returns the addresses in the CNI 0.2.0 format: one per family, with routes but no route attributes."""
-    found: dict[str, Any] = {}
-    for assigned in sorted(allocation.client_addresses, key=lambda each: each.family):
+    entries: dict[str, Any] = {}
+    for assigned in sorted(allocation.client_addresses, key=lambda item: item.family):
         entry = _format_address(ipam, assigned, "ip")
         own = [route for route in routes if (":" in route.dst) is (assigned.family is Family.V6)]
         if own:
             entry["routes"] = [_format_route(replace(route, numbers=())) for route in own]
-        found[f"ip{int(assigned.family)}"] = entry
-    return found
+        entries[f"ip{int(assigned.family)}"] = entry
+    return entries
 
 
 def _usable_routes(ipam: Ipam, allocation: Allocation) -> Sequence[Route]:
@@ -66,7 +66,7 @@ def _usable_routes(ipam: Ipam, allocation: Allocation) -> Sequence[Route]:
     """
     if not ipam.needs_gateways:
         return ipam.routes
-    families = {given.family for given in allocation.client_addresses}
+    families = {assigned.family for assigned in allocation.client_addresses}
     return [
         route
         for route in ipam.routes
@@ -84,16 +84,16 @@ def _routes_of(allocation: Allocation) -> tuple[Route, ...]:
     return tuple(Route(route.destination, route.gateway, ()) for route in routes)
 
 
-def _format_address(ipam: Ipam, given: Assigned, key: str) -> dict[str, Any]:
+def _format_address(ipam: Ipam, assigned: Assigned, key: str) -> dict[str, Any]:
     """Returns an object with the address and its prefix length under `key`, and with any gateway."""
-    prefix_length, gateway = link_settings(ipam, given)
-    address = {key: f"{format_address(given.family, given.range.start)}/{prefix_length}"}
-    return address if gateway is None else {**address, "gateway": format_address(given.family, gateway)}
+    prefix_length, gateway = link_settings(ipam, assigned)
+    address = {key: f"{format_address(assigned.family, assigned.range.start)}/{prefix_length}"}
+    return address if gateway is None else {**address, "gateway": format_address(assigned.family, gateway)}
 
 
-def _format_ip(version: str, ipam: Ipam, given: Assigned) -> dict[str, Any]:
-    family = {"version": str(int(given.family))} if version < "1.0.0" else {}
-    return {**family, **_format_address(ipam, given, "address")}
+def _format_ip(version: str, ipam: Ipam, assigned: Assigned) -> dict[str, Any]:
+    family = {"version": str(int(assigned.family))} if version < "1.0.0" else {}
+    return {**family, **_format_address(ipam, assigned, "address")}
 
 
 def _format_route(route: Route) -> dict[str, Any]:

@@ -24,7 +24,7 @@ ROUTES_S, POLL_S = 4.0, 0.05
 """Seconds that an ADD waits for the routes of a new pool, and seconds between two polls of the state."""
 
 
-def routes_of(network: Network) -> State | None:
+def read_routes(network: Network) -> State | None:
     """
     Returns the current state of `weaveipam routes`, or None if it has no routes or the network needs none.
 
@@ -37,17 +37,15 @@ def routes_of(network: Network) -> State | None:
     return state if state.prefixes else None
 
 
-def last_known(network: Network, state: State | None, last: LastRoutes | None) -> State | None:
-    """
-    Returns the current `state` of `weaveipam routes` or, if that is None, the last state that was stored.
-    """
+def last_known_routes(network: Network, state: State | None, last: LastRoutes | None) -> State | None:
+    """Returns the current `state` of `weaveipam routes` or, if that is None, the last stored state."""
     if last is None or not _needs_routes(network):
         return state
     last.refresh()
     return state or last.state
 
 
-def routed_by(state: State | None) -> tuple[tuple[Family, Range], ...]:
+def routed_ranges(state: State | None) -> tuple[tuple[Family, Range], ...]:
     """
     Returns the routed ranges, for `Allocate.routed`.
 
@@ -56,12 +54,12 @@ def routed_by(state: State | None) -> tuple[tuple[Family, Range], ...]:
     return () if state is None else _routed_ranges(state.prefixes)
 
 
-def routable_by(state: State | None) -> Routable:
+def routable_pools(state: State | None) -> Routable:
     """Returns which pools are about to be routed, for `Allocate.routable`."""
     return NOTHING_ROUTABLE if state is None else Routable(state.pools, tuple(state.unrouted))
 
 
-async def await_routes(network: Network, known: State | None, allocation: Allocation) -> State | None:
+async def await_routes(network: Network, state: State | None, allocation: Allocation) -> State | None:
     """
     Waits until `weaveipam routes` has set up the pools of an allocation, and returns its latest state.
 
@@ -70,32 +68,32 @@ async def await_routes(network: Network, known: State | None, allocation: Alloca
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + ROUTES_S
-    while pool := _pending_pool(known, allocation):
+    while pool := _pending_pool(state, allocation):
         if loop.time() >= deadline:
             problem = f"weaveipam routes has not set up pool {pool} on this node yet"
             advice = "see `weaveipam check`. If you no longer use that process: `weaveipam routes --remove`"
             raise CniError(Code.TRY_LATER, problem, advice)
         await asyncio.sleep(POLL_S)
-        known = routes_of(network) or known
-    return known
+        state = read_routes(network) or state
+    return state
 
 
 def _pending_pool(state: State | None, allocation: Allocation) -> str:
     """Returns a pool of the allocation that will be routed but is not yet, or "" if there is none."""
     if state is None or allocation.network != DEFAULT_NETWORK:
         return ""
-    for given in _unrouted(state, allocation):
-        if routable_by(state).includes(given.pool, has_gateway=given.gateway is not None):
-            return given.pool
+    for assigned in _unrouted(state, allocation):
+        if routable_pools(state).includes(assigned.pool, has_gateway=assigned.gateway is not None):
+            return assigned.pool
     return ""
 
 
 def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
     routed = _routed_ranges(state.prefixes)
     return [
-        given
-        for given in allocation.client_addresses
-        if not any(family is given.family and given.range.start in part for family, part in routed)
+        assigned
+        for assigned in allocation.client_addresses
+        if not any(family is assigned.family and assigned.range.start in part for family, part in routed)
     ]
 
 
@@ -116,7 +114,7 @@ def _routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...
 
 def reject_unrouted(state: State | None, allocation: Allocation) -> None:
     """
-    Rejects an allocation that contains an unrouted address. `state` is the result of `routes_of`.
+    Rejects an allocation that contains an unrouted address. `state` is the result of `read_routes`.
 
     A pod gets an address from an unrouted pool only if it specifies that pool, or if no routed pool serves
     it.
@@ -126,13 +124,13 @@ def reject_unrouted(state: State | None, allocation: Allocation) -> None:
     """
     if state is None:
         return
-    for given in _unrouted(state, allocation):
-        address = format_address(given.family, given.range.start)
-        problem = f"weaveipam routes does not route pool {given.pool}, so {address} could not be reached"
+    for assigned in _unrouted(state, allocation):
+        address = format_address(assigned.family, assigned.range.start)
+        problem = f"weaveipam routes does not route pool {assigned.pool}, so {address} could not be reached"
         other = "specify a routed pool in ipam.pools or in the annotation weaveipam.io/pools"
-        if why := state.unrouted.get(given.pool):
+        if why := state.unrouted.get(assigned.pool):
             raise CniError(Code.BAD_CONFIG, f"{problem}: {why}", f"to start the pod, {other}")
-        add = f"add {given.pool} to routes.pools in the configuration file and restart weaveipam routes"
-        if given.gateway is None:
+        add = f"add {assigned.pool} to routes.pools in the configuration file and restart weaveipam routes"
+        if assigned.gateway is None:
             add = f"give the pool a gateway if routes.pools has *, otherwise {add}"
         raise CniError(Code.BAD_CONFIG, problem, f"{add}, or {other}")

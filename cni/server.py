@@ -113,13 +113,13 @@ class CniServer:
         server._drainer = asyncio.create_task(server._keep_draining())  # noqa: TID251  # cancelled by close
         return server
 
-    def retire(self) -> None:
+    def stop_accepting(self) -> None:
         """Tells all future callers to try again, because the daemon is stopping."""
         self._closing = True
 
     async def close(self) -> None:
         """Stops accepting calls, removes the socket, and waits for the calls in progress."""
-        self.retire()
+        self.stop_accepting()
         assert self._server is not None, "start was called"
         assert self._drainer is not None, "as above"
         unlink_unix(self._path, self._inode)
@@ -130,9 +130,9 @@ class CniServer:
                 connection.abort()
         tasks = [connection.task for connection in self.connections if connection.task is not None]
         await asyncio.gather(self._drainer, *tasks, return_exceptions=True)
-        gone = [connection.gone for connection in self.connections]
-        if gone:
-            await asyncio.wait(gone, timeout=CLOSE_TIMEOUT_S)
+        closed = [connection.closed for connection in self.connections]
+        if closed:
+            await asyncio.wait(closed, timeout=CLOSE_TIMEOUT_S)
 
     def admit(self, request: bytes) -> bool:
         """Returns whether another call can be accepted. A rejection for overload is logged and recorded."""
@@ -159,7 +159,7 @@ class CniServer:
         reply = await self._handle_call(call)
         self._record(call, _DEL_PENDING if reply is None else reply.error)
         command = call.environ.get("CNI_COMMAND")
-        if reply is None or (reply.again and (command == "DEL" or self._closing)):
+        if reply is None or (reply.is_retryable and (command == "DEL" or self._closing)):
             return encode_reply(AGAIN, b"")
         return encode_reply(reply.status, reply.stdout)
 
@@ -188,10 +188,12 @@ class CniServer:
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             problem = "the daemon failed to handle the call. See its log"
         retry_error = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
-        return CniReply(1, format_error(version_of(call.stdin), retry_error), again=True, error=retry_error)
+        return CniReply(
+            1, format_error(version_of(call.stdin), retry_error), is_retryable=True, error=retry_error
+        )
 
     async def _drain(self) -> None:
-        if self._spool.waiting() or self._spool.unfinished:
+        if self._spool.list_pending() or self._spool.unfinished:
             async with self._drain_lock:
                 await self._spool.drain(self._plugin)
 
@@ -218,7 +220,7 @@ class _Connection(asyncio.Protocol):
         self._deadline: asyncio.TimerHandle | None = None
         self.task: asyncio.Task[None] | None = None
         """The task that handles the call. None until the whole request has arrived and has been admitted."""
-        self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Completed when the connection has closed."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -269,5 +271,5 @@ class _Connection(asyncio.Protocol):
             self._deadline.cancel()
         if self.task is not None:
             self.task.cancel()
-        if not self.gone.done():
-            self.gone.set_result(None)
+        if not self.closed.done():
+            self.closed.set_result(None)

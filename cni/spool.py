@@ -68,9 +68,9 @@ class Spool:
         more = () if on_disk else (self.disk,)
         self._directories = (self.directory, fallback_of(self.directory), *more)
 
-    def waiting(self) -> tuple[Path, ...]:
+    def list_pending(self) -> tuple[Path, ...]:
         """Returns the pending deletions, oldest first. This takes a few microseconds if there are none."""
-        found: dict[str, Path] = {}
+        directory_by_name: dict[str, Path] = {}
         for directory in self._directories:
             try:
                 names = os.listdir(directory)  # noqa: PTH208  # this runs before every call, so it must be fast
@@ -78,8 +78,8 @@ class Spool:
                 continue
             for name in names:
                 if name.endswith(".del") and name not in self._done:
-                    found[name] = directory
-        return tuple(found[name] / name for name in sorted(found))
+                    directory_by_name[name] = directory
+        return tuple(directory_by_name[name] / name for name in sorted(directory_by_name))
 
     async def drain(self, plugin: Plugin) -> int:
         """
@@ -93,7 +93,7 @@ class Spool:
         """
         replayed = 0
         unfinished: set[str] = set()
-        for path in self.waiting():
+        for path in self.list_pending():
             call = self._read(path)
             if call is None:
                 continue
@@ -148,7 +148,7 @@ class Spool:
             return ""
         if reply.status == 0:
             return None
-        return "" if reply.again else reply.stdout.decode()
+        return "" if reply.is_retryable else reply.stdout.decode()
 
     def _remove_file(self, path: Path) -> None:
         try:
@@ -190,17 +190,17 @@ def _read_deletion(path: Path) -> Call:
     return call
 
 
-def fallback_of(entrance: Path) -> Path:
-    """Returns the directory that the CNI binary creates if it cannot write through the link at `entrance`."""
-    return entrance.with_name(f"{entrance.name}.local")
+def fallback_of(spool_path: Path) -> Path:
+    """Returns the directory that the CNI binary creates if it cannot write through the `spool_path` link."""
+    return spool_path.with_name(f"{spool_path.name}.local")
 
 
-def keep_on_disk(entrance: Path, disk: Path) -> bool:
+def keep_on_disk(spool_path: Path, disk: Path) -> bool:
     """
     Links the spool to a directory on disk, and moves deletions that were spooled elsewhere into it.
 
     Args:
-        entrance: The path at which the CNI binary expects the spool: `spool` beside the socket.
+        spool_path: The path at which the CNI binary expects the spool: `spool` beside the socket.
         disk: The directory on disk. It is created if necessary.
 
     Returns:
@@ -208,35 +208,35 @@ def keep_on_disk(entrance: Path, disk: Path) -> bool:
         directory of its own, or while the disk is full. Nothing is lost then, and a later call may succeed.
 
     Raises:
-        FileExistsError: `entrance` is neither a directory nor a link.
+        FileExistsError: `spool_path` is neither a directory nor a link.
     """
-    if not entrance.is_symlink() and entrance.exists() and not entrance.is_dir():
-        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(entrance))
+    if not spool_path.is_symlink() and spool_path.exists() and not spool_path.is_dir():
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(spool_path))
     try:
         if not disk.is_dir():
             disk.mkdir(mode=0o700, parents=True)
             files.sync(disk.parent)
-        fallback = fallback_of(entrance)
+        fallback = fallback_of(spool_path)
         if fallback.is_dir():
             _move(fallback, disk)
             fallback.rmdir()
-        if not entrance.exists() or not entrance.samefile(disk):
-            _replace_by_link(entrance, disk)
+        if not spool_path.exists() or not spool_path.samefile(disk):
+            _replace_by_link(spool_path, disk)
     except OSError:
         return False
     return True
 
 
-def _replace_by_link(entrance: Path, disk: Path) -> None:
-    if entrance.is_dir():
-        _move(entrance, disk)
+def _replace_by_link(spool_path: Path, disk: Path) -> None:
+    if spool_path.is_dir():
+        _move(spool_path, disk)
         # A symlink here points to the data directory of an earlier configuration.
-        if not entrance.is_symlink():
-            entrance.rmdir()
-    link = entrance.with_name(f"{entrance.name}.link")
+        if not spool_path.is_symlink():
+            spool_path.rmdir()
+    link = spool_path.with_name(f"{spool_path.name}.link")
     link.unlink(missing_ok=True)
     link.symlink_to(disk.absolute())
-    link.replace(entrance)
+    link.replace(spool_path)
 
 
 def _move(source: Path, target: Path) -> None:

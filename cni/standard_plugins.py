@@ -33,14 +33,14 @@ def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = 
         ConfigError: some plugins are neither in `bin_dir` nor in any source. The message lists all of them.
     """
     ours = list_copies(bin_dir)
-    found: dict[str, Path] = {}
+    plugin_paths: dict[str, Path] = {}
     missing: list[str] = []
     for name in names:
         if (bin_dir / name).exists() and name not in ours:
             continue
         present = [source / name for source in sources if (source / name).is_file()]
         if present:
-            found[name] = present[0]
+            plugin_paths[name] = present[0]
         elif name not in ours:
             missing.append(name)
     if missing:
@@ -49,10 +49,10 @@ def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = 
             f"the standard CNI plugins {', '.join(missing)} are missing in {places}. Install the package "
             "containernetworking-plugins, or specify their directory with --bin-dir"
         )
-    return found
+    return plugin_paths
 
 
-def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
+def copy_plugins(bin_dir: Path, plugin_paths: Mapping[str, Path]) -> list[Path]:
     """
     Copies plugins into `bin_dir`, and records the copies. Each file is replaced atomically.
 
@@ -62,7 +62,7 @@ def copy_plugins(bin_dir: Path, found: Mapping[str, Path]) -> list[Path]:
     Raises:
         OSError: a file cannot be written.
     """
-    contents = {name: path.read_bytes() for name, path in found.items()}
+    contents = {name: path.read_bytes() for name, path in plugin_paths.items()}
     copies = {(name, _checksum(content)) for name, content in contents.items()}
     if copies - _read_record(bin_dir):
         # The record is written before the copies, so that after a power failure it lists each plugin with

@@ -45,7 +45,7 @@ def attachment_of(key: str) -> AttachmentId | None:
     return AttachmentId(*parts) if first == "cni" and len(parts) == len(AttachmentId._fields) else None
 
 
-class Cached(NamedTuple):
+class CachedResult(NamedTuple):
     """The content of a cached result."""
 
     key: str
@@ -57,17 +57,17 @@ class Cached(NamedTuple):
 class Evidence(NamedTuple):
     """The result of one scan of the host's files."""
 
-    names: frozenset[str]
+    result_names: frozenset[str]
     """
     The file names of all cached results.
 
     If the set is empty, the directory is empty or unreadable, and the absence of a result proves nothing.
     """
-    fresh: Mapping[str, Cached]
+    new_results: Mapping[str, CachedResult]
     """The cached results that were not known before this scan, by file name."""
     namespaces: Mapping[str, bool]
     """Whether each network namespace exists, by path. A namespace is omitted if that cannot be determined."""
-    others: frozenset[str] = frozenset()
+    unknown_namespaces: frozenset[str] = frozenset()
     """
     The other network namespaces in the same directories, which belong to containers without a cached result.
     """
@@ -90,22 +90,24 @@ def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str
     ]
 
 
-def scan_host(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidence:
+def scan_host(results: Path, known_names: Collection[str], paths: Iterable[str]) -> Evidence:
     """
     Scans the host for cached results and network namespaces.
 
     Args:
         results: The directory of cached results.
-        known: The file names of results that do not have to be read again.
+        known_names: The file names of results that do not have to be read again.
         paths: The network namespaces to check, in addition to those in new results.
     """
     names = _list_names(results)
-    fresh = {
-        name: cached for name in sorted(names.difference(known)) if (cached := _read_cached(results / name))
+    new_results = {
+        name: cached
+        for name in sorted(names.difference(known_names))
+        if (cached := _read_cached(results / name))
     }
-    wanted = {*paths, *(result.netns for result in fresh.values())}
-    namespaces = {path: exists for path in sorted(wanted) if (exists := _exists(path)) is not None}
-    return Evidence(names, fresh, namespaces, _other_namespaces(wanted))
+    netns_paths = {*paths, *(result.netns for result in new_results.values())}
+    namespaces = {path: exists for path in sorted(netns_paths) if (exists := _exists(path)) is not None}
+    return Evidence(names, new_results, namespaces, _other_namespaces(netns_paths))
 
 
 def _other_namespaces(paths: Iterable[str]) -> frozenset[str]:
@@ -113,7 +115,7 @@ def _other_namespaces(paths: Iterable[str]) -> frozenset[str]:
     visible = {
         _visible_path(path) for path in paths if path.startswith("/") and not path.startswith("/proc/")
     }
-    directories = {Path(each).parent for each in visible}
+    directories = {Path(file).parent for file in visible}
     return (
         frozenset(f"{directory}/{name}" for directory in directories for name in _list_names(directory))
         - visible
@@ -127,10 +129,10 @@ def _visible_path(path: str) -> str:
     Runtimes also refer to /run as /var/run, but in a container, /var/run is not necessarily a symlink.
     """
     directory, name = os.path.split(path)
-    found = os.path.realpath(directory)
-    if found.startswith("/var/run/") and not Path(found).is_dir():
-        found = found.removeprefix("/var")
-    return f"{found}/{name}"
+    real_directory = os.path.realpath(directory)
+    if real_directory.startswith("/var/run/") and not Path(real_directory).is_dir():
+        real_directory = real_directory.removeprefix("/var")
+    return f"{real_directory}/{name}"
 
 
 def _list_names(directory: Path) -> frozenset[str]:
@@ -159,7 +161,7 @@ def _exists(path: str) -> bool | None:
     return True
 
 
-def _read_cached(path: Path) -> Cached | None:
+def _read_cached(path: Path) -> CachedResult | None:
     """Reads a cached result. Returns None if the file has another format, or is still being written."""
     try:
         # Reading a pipe could block forever.
@@ -177,7 +179,7 @@ def _read_cached(path: Path) -> Cached | None:
         key = attachment_key(str(network), str(container_id), str(ifname))
     except ValueError:
         return None
-    return Cached(key, str(container_id), _netns_of(document))
+    return CachedResult(key, str(container_id), _netns_of(document))
 
 
 def _netns_of(document: Mapping[str, Any]) -> str:
@@ -187,5 +189,5 @@ def _netns_of(document: Mapping[str, Any]) -> str:
     if not isinstance(interfaces, list):
         interfaces = []
     sandboxes = [interface.get("sandbox") for interface in interfaces if isinstance(interface, dict)]
-    found = (path for path in (document.get("netns"), *sandboxes) if path and isinstance(path, str))
-    return next(found, "")
+    paths = (path for path in (document.get("netns"), *sandboxes) if path and isinstance(path, str))
+    return next(paths, "")

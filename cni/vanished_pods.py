@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 
 from cni.podobjects import PodObjects
-from cni.traces import RESULTS, Cached, Evidence, attachment_of, keys_without_result, scan_host
+from cni.traces import RESULTS, CachedResult, Evidence, attachment_of, keys_without_result, scan_host
 from ring.address import format_range
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
@@ -49,10 +49,10 @@ CHECKS = 2
 class SeenAttachment:
     """An attachment whose cached result has been seen."""
 
-    cached: Cached
-    seen: bool = False
+    cached: CachedResult
+    has_seen_netns: bool = False
     """Whether the attachment's network namespace has been seen too."""
-    missing: int = 0
+    missing_count: int = 0
     """The number of consecutive checks in which both the cached result and the namespace were missing."""
 
 
@@ -65,9 +65,9 @@ class ConsecutiveMatches:
     def note(self, keys: Iterable[str]) -> tuple[str, ...]:
         """Records the keys of one check. Returns those found in all the last `CHECKS` checks, in order."""
         self._counts = {key: self._counts.get(key, 0) + 1 for key in keys}
-        return tuple(filter(self.is_certain, self._counts))
+        return tuple(filter(self.is_confirmed, self._counts))
 
-    def is_certain(self, key: str) -> bool:
+    def is_confirmed(self, key: str) -> bool:
         """Returns whether a key was found in each of the last `CHECKS` checks."""
         return self._counts.get(key, 0) >= CHECKS
 
@@ -103,7 +103,7 @@ class VanishedPodDetector:
         """The containers that had addresses in the last check. Empty outside Kubernetes."""
         self._seen_namespaces: frozenset[str] = frozenset()
         """The paths of the network namespaces that existed in an earlier check."""
-        self._ended, self._gone = ConsecutiveMatches(), ConsecutiveMatches()
+        self._ended, self._leaked = ConsecutiveMatches(), ConsecutiveMatches()
         """
         The trackers for allocations that can be released, and for allocations that are reported as leaks.
 
@@ -119,7 +119,7 @@ class VanishedPodDetector:
         self._recently_added.add(container_id)
         for attachment in self._attachments.values():
             if attachment.cached.container_id == container_id:
-                attachment.missing = 0
+                attachment.missing_count = 0
         self._ended.forget(container_id)
 
     async def run(self, after_check: Callable[[], Awaitable[None]] | None = None) -> None:
@@ -139,22 +139,22 @@ class VanishedPodDetector:
             self._netns.values()
         )
         evidence = await asyncio.to_thread(scan_host, self._results, frozenset(self._attachments), paths)
-        self._attachments |= {name: SeenAttachment(cached) for name, cached in evidence.fresh.items()}
-        for cached in evidence.fresh.values():
+        self._attachments |= {name: SeenAttachment(cached) for name, cached in evidence.new_results.items()}
+        for cached in evidence.new_results.values():
             if cached.netns:  # an imported container's only cached result is from its old network
                 self._netns.setdefault(cached.container_id, cached.netns)
         for name, attachment in list(self._attachments.items()):
             self._update_attachment(name, attachment, evidence)
-        watched = {
+        tracked_containers = {
             attachment.cached.container_id for attachment in self._attachments.values()
         } | self._recently_added
-        watched |= self._allocated
-        self._netns = {name: path for name, path in self._netns.items() if name in watched}
+        tracked_containers |= self._allocated
+        self._netns = {name: path for name, path in self._netns.items() if name in tracked_containers}
         self._recently_added.clear()
         for name, attachment in list(self._attachments.items()):
-            if attachment.missing >= CHECKS:
+            if attachment.missing_count >= CHECKS:
                 await self._release(name, attachment)
-        if evidence.names or self._pods is not None:
+        if evidence.result_names or self._pods is not None:
             await self._compare(evidence)
         existing = {path for path, exists in evidence.namespaces.items() if exists}
         self._seen_namespaces = (self._seen_namespaces | existing).intersection(self._netns.values())
@@ -165,33 +165,35 @@ class VanishedPodDetector:
         if not isinstance(response, Allocations):
             return
         allocations = {allocation.key: allocation for allocation in response.allocations}
-        suspects = set(keys_without_result(allocations, evidence.names))
+        suspects = set(keys_without_result(allocations, evidence.result_names))
         unallocated: tuple[UnallocatedPod, ...] = ()
         if self._pods is not None:
             attachment_ids = map(attachment_of, allocations)
             self._allocated = frozenset(
                 attachment_id.container_id for attachment_id in attachment_ids if attachment_id is not None
             )
-            without_pod = self._pods.without_pod(response.allocations)
-            await self._release_ended(self._pods, without_pod, evidence)
-            suspects.update(allocation.key for allocation in without_pod)
+            orphans = self._pods.find_orphans(response.allocations)
+            await self._release_ended(self._pods, orphans, evidence)
+            suspects.update(allocation.key for allocation in orphans)
             unallocated = await self._pods.unallocated(response.allocations)
-        gone = self._gone.note(key for key in sorted(suspects) if self._has_ended(key, evidence) is not False)
-        if gone or unallocated or self._has_reported:
-            await self._ask(ReportPodMismatches(gone, unallocated))
-            self._has_reported = bool(gone or unallocated)
+        leaked_keys = self._leaked.note(
+            key for key in sorted(suspects) if self._has_ended(key, evidence) is not False
+        )
+        if leaked_keys or unallocated or self._has_reported:
+            await self._ask(ReportPodMismatches(leaked_keys, unallocated))
+            self._has_reported = bool(leaked_keys or unallocated)
 
     async def _release_ended(
-        self, pods: PodObjects, without_pod: Iterable[Allocation], evidence: Evidence
+        self, pods: PodObjects, orphans: Iterable[Allocation], evidence: Evidence
     ) -> None:
         """Releases allocations whose Pod object and container were both gone in the last `CHECKS` checks."""
-        ended = {each.key: each for each in without_pod if self._has_ended(each.key, evidence)}
-        certain = [ended[key] for key in self._ended.note(ended)]
-        if not certain:
+        ended = {orphan.key: orphan for orphan in orphans if self._has_ended(orphan.key, evidence)}
+        ended_orphans = [ended[key] for key in self._ended.note(ended)]
+        if not ended_orphans:
             return  # saves a request to the API server
-        for allocation in await pods.still_without_pod(certain):
+        for allocation in await pods.confirm_orphans(ended_orphans):
             detail = "its pod was deleted, its network namespace is gone, and DEL was never called"
-            await self._release_key(allocation.key, detail, partial(self._ended.is_certain, allocation.key))
+            await self._release_key(allocation.key, detail, partial(self._ended.is_confirmed, allocation.key))
 
     def _has_ended(self, key: str, evidence: Evidence) -> bool | None:
         """
@@ -208,12 +210,14 @@ class VanishedPodDetector:
         exists = evidence.namespaces.get(path)
         if exists:
             return False
-        if attachment_id.result in evidence.names:
+        if attachment_id.result in evidence.result_names:
             return None
         if path in self._seen_namespaces:
             return True if exists is False else None
         return (
-            True if not evidence.others and self._sees_namespaces(attachment_id.network, evidence) else None
+            True
+            if not evidence.unknown_namespaces and self._sees_namespaces(attachment_id.network, evidence)
+            else None
         )
 
     def _sees_namespaces(self, network: str, evidence: Evidence) -> bool:
@@ -223,7 +227,7 @@ class VanishedPodDetector:
             and evidence.namespaces.get(attachment.cached.netns)
             and not attachment.cached.netns.startswith("/proc/")  # /proc cannot list all namespaces
             for name, attachment in self._attachments.items()
-            if name in evidence.names
+            if name in evidence.result_names
         )
 
     def _update_attachment(self, name: str, attachment: SeenAttachment, evidence: Evidence) -> None:
@@ -231,40 +235,40 @@ class VanishedPodDetector:
         exists = evidence.namespaces.get(
             self._netns.get(attachment.cached.container_id) or attachment.cached.netns
         )
-        attachment.seen = attachment.seen or exists is True
-        if not evidence.names or name in evidence.names or exists is not False:
-            attachment.missing = 0
+        attachment.has_seen_netns = attachment.has_seen_netns or exists is True
+        if not evidence.result_names or name in evidence.result_names or exists is not False:
+            attachment.missing_count = 0
         else:
-            attachment.missing += 1
-        if evidence.names and name not in evidence.names and not attachment.seen:
+            attachment.missing_count += 1
+        if evidence.result_names and name not in evidence.result_names and not attachment.has_seen_netns:
             # Without a namespace that was ever seen, no later check could prove a leak.
             del self._attachments[name]
 
     async def _release(self, name: str, attachment: SeenAttachment) -> None:
         """Releases the addresses of a missing attachment. Most had a normal DEL, and so have none left."""
         detail = "its network namespace and its cached CNI result are gone, and DEL was never called"
-        if await self._release_key(attachment.cached.key, detail, lambda: attachment.missing >= CHECKS):
+        if await self._release_key(attachment.cached.key, detail, lambda: attachment.missing_count >= CHECKS):
             self._attachments.pop(name, None)
 
-    async def _release_key(self, key: str, why: str, is_certain: Callable[[], bool]) -> bool:
+    async def _release_key(self, key: str, why: str, is_confirmed: Callable[[], bool]) -> bool:
         """
         Releases the addresses of a key unless they are durable, and returns whether nothing is left to do.
 
-        `is_certain` is called before each release, and returns False if the container has been attached again
-        in the meantime.
+        `is_confirmed` is called before each release, and returns False if the container has been attached
+        again in the meantime.
         """
-        found = await self._ask(GetAllocations(key=key))
-        if not isinstance(found, Allocations):
+        response = await self._ask(GetAllocations(key=key))
+        if not isinstance(response, Allocations):
             return False  # the next check tries again
-        for allocation in found.allocations:
+        for allocation in response.allocations:
             if allocation.durable:
                 continue
             release = Release(key=key, network=allocation.network)
-            if not is_certain() or not isinstance(await self._ask(release), Released):
+            if not is_confirmed() or not isinstance(await self._ask(release), Released):
                 return False
             addresses = ", ".join(
-                format_range(given.family, given.range) for given in allocation.client_addresses
+                format_range(part.family, part.range) for part in allocation.client_addresses
             )
             detail = f"{why}. Its addresses were released"
             self._report(Report.warning("pod-vanished", key=key, addresses=addresses, detail=detail))
-        return is_certain()
+        return is_confirmed()

@@ -13,7 +13,7 @@ import json
 from dataclasses import replace
 
 from cni.codes import CniError
-from cni.fields import Block, address_of, interface_of, wrong
+from cni.fields import Block, address_of, interface_of, reject_config
 from cni.framing import Call
 from cni.knownkeys import WHEREABOUTS_RANGE, reject_unknown_keys
 from cni.netconf import read_document
@@ -47,14 +47,14 @@ def apply_defaults(call: Call) -> bytes:
     """
     where = "the defaults file of whereabouts (ipam.configuration_path or whereabouts.conf)"
     if ERROR_VARIABLE in call.environ:
-        wrong(where, f"cannot read {call.environ[ERROR_VARIABLE]}")
+        reject_config(where, f"cannot read {call.environ[ERROR_VARIABLE]}")
     if DEFAULTS_VARIABLE not in call.environ:
         return call.stdin
     try:
         defaults = read_document(call.environ[DEFAULTS_VARIABLE].encode(errors="surrogateescape"))
     except CniError:
         # A tenant can specify any host file, so the message must not quote the content.
-        wrong(where, "expected a JSON object")
+        reject_config(where, "expected a JSON object")
     document = read_document(call.stdin)
     ipam = document.table("ipam")
     inherited = {key: defaults.get(key) for key in _INHERITED_KEYS}
@@ -85,9 +85,9 @@ def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
         CniError: code 7; a range is invalid.
     """
     gateway = ipam.address("gateway")
-    found: list[RangeSet] = []
+    range_sets: list[RangeSet] = []
     if ipam.get("range"):
-        found.append((_read_span(ipam, gateway),))
+        range_sets.append((_read_span(ipam, gateway),))
     else:
         for key in ("range_start", "range_end"):
             if ipam.get(key):
@@ -99,10 +99,10 @@ def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
         reject_unknown_keys(block, WHEREABOUTS_RANGE)
         span = _read_span(block, gateway)
         globally_excluded = read_excluded(ipam, span.family)
-        found.append(
+        range_sets.append(
             (require_free_address(replace(span, excluded=(*span.excluded, *globally_excluded)), block),)
         )
-    return tuple(found)
+    return tuple(range_sets)
 
 
 def _read_span(block: Block, gateway: tuple[Family, int] | None) -> Span:
@@ -110,19 +110,19 @@ def _read_span(block: Block, gateway: tuple[Family, int] | None) -> Span:
     first, dash, cidr = text.rpartition("-")
     family, address, length = interface_of(cidr, where)
     if family.bits - length < _HOST_BITS_MIN:
-        wrong(where, f"{text} is too small to allocate from")
+        reject_config(where, f"{text} is too small to allocate from")
     subnet = link_of(family, address, length)
     if dash:
         first_family, start = address_of(first, where)
         if first_family is not family or start not in subnet:
-            wrong(where, f"{first} is not in {format_range(family, subnet)}")
+            reject_config(where, f"{first} is not in {format_range(family, subnet)}")
         end = address
     else:
         start = read_bound(block, "range_start", family, subnet, subnet.start)
         end = read_bound(block, "range_end", family, subnet, subnet.stop - 1)
     start, end = max(start, subnet.start + 1), min(end, subnet.stop - 2)
     if end < start:
-        wrong(where, f"{text} ends before it starts")
+        reject_config(where, f"{text} ends before it starts")
     router = gateway[1] if gateway is not None and gateway[0] is family else None
     excluded = read_excluded(block, family)
     return require_free_address(Span(family, Range(start, end + 1), length, router, excluded), block)

@@ -24,7 +24,7 @@ from weaveipam.cli.program import program
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.controller.pools.spec import address_set, table_of
-from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace
+from weaveipam.daemon.kubernetes.pod_cache import Namespace, PodLookup
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "other-networks.md").read_text().partition("\n## Weave Net\n")[0]
@@ -141,7 +141,7 @@ def test_examples_are_read(tmp_path: Path) -> None:
         address_set(item["spec"]["addresses"]) for item in objects() if item["kind"] == "WeaveReservation"
     ]
     chosen = [
-        read_annotations(Found(None, Namespace("n", {}, item["metadata"]["annotations"])), "eth0").pools
+        read_annotations(PodLookup(None, Namespace("n", {}, item["metadata"]["annotations"])), "eth0").pools
         for item in objects()
         if item["kind"] == "Namespace"
     ]

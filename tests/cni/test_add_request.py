@@ -15,7 +15,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.core.requests.resolve import resolve
 from weaveipam.core.state.pools import Pools
-from weaveipam.daemon.kubernetes.pod_cache import Found, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Pod, PodLookup
 
 Conf = Callable[..., bytes]
 
@@ -47,7 +47,7 @@ FAMILY = {"cni.projectcalico.org/ipFamilies": '["IPv6"]'}
 def resolved(stdin: bytes, annotations: Mapping[str, str]) -> list[str]:
     """The pools for each address, or the address that is requested; or why none is possible."""
     pod = Pod("shop", "web", "1", {}, annotations, (), host_network=False, phase="Pending", deleted_at="")
-    choice = read_annotations(Found(pod, None), "eth0")
+    choice = read_annotations(PodLookup(pod, None), "eth0")
     request = apply_annotations(read_request(stdin, ()), choice)
     asked = Allocate(
         "k", wants=request.wants, other_families=request.other_families, other_pools=request.other_pools

@@ -10,7 +10,7 @@ import pytest
 
 from cni.annotations import (
     ANNOTATIONS,
-    NOTHING,
+    NO_CHOICE,
     Choice,
     addresses_of,
     has_cidrs,
@@ -20,14 +20,14 @@ from cni.annotations import (
 from cni.codes import CniError, Code
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool, PoolRange
-from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup
 
 POD = Pod("shop", "web-1", "1", {}, {}, (), host_network=False, phase="Pending", deleted_at="")
 
 
-def found(pod: Mapping[str, str] = {}, namespace: Mapping[str, str] = {}) -> Found:
+def found(pod: Mapping[str, str] = {}, namespace: Mapping[str, str] = {}) -> PodLookup:
     """A pod and its namespace with these annotations."""
-    return Found(replace(POD, annotations=pod), Namespace("shop", {}, namespace))
+    return PodLookup(replace(POD, annotations=pod), Namespace("shop", {}, namespace))
 
 
 def chosen(choice: Choice) -> tuple[dict[int, tuple[str, ...]], tuple[str, ...], tuple[str, ...]]:
@@ -75,7 +75,7 @@ def test_the_order_of_annotations() -> None:
     assert {4: ("ours",), 6: ("ours",)} == chosen(ours)[0]
     exact = read_annotations(found({"weaveipam.io/addresses": "::1"}, namespace), "eth0")
     assert ({}, ("::1",), ("true",)) == chosen(exact), "the pod's addresses can be in any pool"
-    assert NOTHING == read_annotations(Found(None, None), "eth0")
+    assert NO_CHOICE == read_annotations(PodLookup(None, None), "eth0")
 
 
 def test_names_that_never_return_keep_no_addresses() -> None:
@@ -83,7 +83,7 @@ def test_names_that_never_return_keep_no_addresses() -> None:
     temporary = replace(POD, has_stable_name=False)
     for value, expected in (("true", ()), ("false", ("false",))):
         space = Namespace("shop", {}, {"weaveipam.io/sticky": value})
-        assert ({}, (), expected) == chosen(read_annotations(Found(temporary, space), "eth0"))
+        assert ({}, (), expected) == chosen(read_annotations(PodLookup(temporary, space), "eth0"))
 
 
 def test_other_interfaces_have_annotations_of_their_own() -> None:
@@ -95,7 +95,7 @@ def test_other_interfaces_have_annotations_of_their_own() -> None:
     pod = {"weaveipam.io/pools": "a", "net1.weaveipam.io/pools": "b", "ipam.cilium.io/ip-pool": "c"}
 
     assert {4: ("b",), 6: ("b",)} == chosen(read_annotations(found(pod), "net1"))[0]
-    assert NOTHING == read_annotations(found(pod), "net2")
+    assert NO_CHOICE == read_annotations(found(pod), "net2")
 
 
 @pytest.mark.parametrize(

@@ -19,5 +19,5 @@ def test_every_refusal_says_once_what_helps(reason: Reason) -> None:
 def test_an_address_in_no_pool_is_a_mistake_in_the_configuration() -> None:
     """For an address in no pool, ADD fails as for a wrong range, and CHECK as for a missing address."""
     refusal = Refusal(Reason.NOT_FOUND, "10.9.9.9 is in no pool")
-    assert Code.BAD_CONFIG is error_for_refusal(refusal, named=True).code
+    assert Code.BAD_CONFIG is error_for_refusal(refusal, is_static=True).code
     assert Code.NOTHING_HELD is error_for_refusal(refusal).code

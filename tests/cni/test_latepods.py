@@ -54,7 +54,7 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
         )
         own_api_server.stop()
         try:
-            assert (await waiting.handle(calls[0])).again
+            assert (await waiting.handle(calls[0])).is_retryable
             assert not allocator.held
             assert [0, 0] == [(await eager.handle(call)).status for call in calls]
         finally:

@@ -116,7 +116,7 @@ async def test_a_reboot_releases_addresses_in_all_networks(node: Host) -> None:
     for boot, left in (("first", ["default", "red"]), ("second", [])):
         node.cluster.crash("a")
         node.cluster.start("a")
-        await BootTracker(node.ask, print, boot).begin()
+        await BootTracker(node.ask, print, boot).release_earlier_boots()
         assert left == node.networks()
 
 
@@ -197,10 +197,10 @@ async def test_a_reboot_releases_an_imported_pod(node: Host) -> None:
     The import does not record the boot, so the daemon does that while it runs.
     """
     boots = BootTracker(node.ask, print, "first")
-    await boots.begin()
+    await boots.release_earlier_boots()
     await node.call("ADD", "imported")
     await boots.record()
     assert ["default"] == node.networks()
 
-    await BootTracker(node.ask, print, "second").begin()
+    await BootTracker(node.ask, print, "second").release_earlier_boots()
     assert [] == node.networks()

@@ -15,7 +15,7 @@ from cni.plugin import Plugin
 from ring.address import parse_address
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Gateways, Subject
-from weaveipam.daemon.kubernetes.pod_cache import Found, Namespace, Pod
+from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup
 
 MakeCall = Callable[..., Call]
 Conf = Callable[..., bytes]
@@ -306,7 +306,7 @@ async def test_only_try_later_may_be_repeated(plugin: Plugin, allocator: Any, ma
     allocator.responses = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.EXHAUSTED, "full")]
     later, full = await plugin.handle(make_call("ADD")), await plugin.handle(make_call("ADD"))
 
-    assert (later.again, full.again) == (True, False)
+    assert (later.is_retryable, full.is_retryable) == (True, False)
 
 
 async def test_dual_stack_is_all_or_nothing(
@@ -437,10 +437,10 @@ async def test_containers_without_a_pod_are_not_sticky(
 async def test_a_described_pod(allocator: Any, make_call: MakeCall) -> None:
     """The allocator gets the labels of the pod and its namespace. An annotation makes the pod sticky."""
 
-    async def find(namespace: str, name: str, uid: str) -> Found:
+    async def find(namespace: str, name: str, uid: str) -> PodLookup:
         annotations = {"weaveipam.io/sticky": "true"}
         pod = Pod(namespace, name, uid, {"b": "2", "a": "1"}, annotations, (), False, "Pending", "")
-        return Found(pod, None)
+        return PodLookup(pod, None)
 
     plugin = Plugin(allocator.ask, find)
     args = "K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0;K8S_POD_UID=7"
@@ -458,9 +458,9 @@ async def test_addresses_are_tied_to_a_stateful_set(
 ) -> None:
     """With `sticky: StatefulSet`, only StatefulSet pods keep addresses, named as with "true"."""
 
-    async def find(namespace: str, name: str, uid: str) -> Found:
+    async def find(namespace: str, name: str, uid: str) -> PodLookup:
         pod = Pod(namespace, name, uid, {}, {}, (), False, "Pending", "", is_stateful=is_stateful)
-        return Found(pod, Namespace(namespace, {}, {"weaveipam.io/sticky": "StatefulSet"}))
+        return PodLookup(pod, Namespace(namespace, {}, {"weaveipam.io/sticky": "StatefulSet"}))
 
     await served(
         Plugin(allocator.ask, find), make_call("ADD", CNI_ARGS="K8S_POD_NAMESPACE=a;K8S_POD_NAME=b-0")
@@ -473,9 +473,9 @@ async def test_addresses_are_tied_to_a_stateful_set(
 async def test_a_refusal_names_the_annotation(allocator: Any, make_call: MakeCall) -> None:
     """A refusal names the annotation, because the kubelet shows the message in the pod's events."""
 
-    async def find(namespace: str, name: str, uid: str) -> Found:
+    async def find(namespace: str, name: str, uid: str) -> PodLookup:
         del name, uid
-        return Found(None, Namespace(namespace, {}, {"weaveipam.io/pools": "green"}))
+        return PodLookup(None, Namespace(namespace, {}, {"weaveipam.io/pools": "green"}))
 
     plugin = Plugin(allocator.ask, find)
     error = await refused(plugin, make_call("ADD", CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0"))

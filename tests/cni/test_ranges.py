@@ -113,7 +113,7 @@ def test_a_gateway_in_a_range_is_not_allocated() -> None:
     ((span,),) = read_range_sets(Block({"subnet": "10.0.0.0/29", "gateway": "10.0.0.3"}, "ipam."), Block({}))
 
     assert (Range(0x0A000001, 0x0A000003), Range(0x0A000004, 0x0A000007)) == span.free
-    assert [False, True] == [span.gives(Family.V4, item) for item in (0x0A000003, 0x0A000004)]
+    assert [False, True] == [span.can_provide(Family.V4, item) for item in (0x0A000003, 0x0A000004)]
 
 
 def test_iprange_of_nerdctl_is_ignored() -> None:

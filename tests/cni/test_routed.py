@@ -14,7 +14,7 @@ from cni.fields import Block
 from cni.lastroutes import LastRoutes
 from cni.netconf import Network
 from cni.plugin import Plugin
-from cni.routed import reject_unrouted, routes_of
+from cni.routed import read_routes, reject_unrouted
 from ring.address import Family, Range
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
@@ -32,21 +32,21 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
     ptp, macvlan = (
         Network("net", "1.0.0", Block({"type": kind, "ipam": ipam})) for kind in ("ptp", "macvlan")
     )
-    reject_unrouted(routes_of(ptp), BOTH)
+    reject_unrouted(read_routes(ptp), BOTH)
 
     running = StateFile(str(tmp_path / "api.sock"))
     assert running.lock()
     running.publish(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fd00::/8")))
-    reject_unrouted(routes_of(ptp), BOTH)
+    reject_unrouted(read_routes(ptp), BOTH)
     running.publish(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fe00::/8")))
-    reject_unrouted(routes_of(macvlan), BOTH)
+    reject_unrouted(read_routes(macvlan), BOTH)
     with pytest.raises(CniError, match="does not route pool six, so fd00::") as caught:
-        reject_unrouted(routes_of(ptp), BOTH)
+        reject_unrouted(read_routes(ptp), BOTH)
     running.publish(
         State(ready=True, detail="", prefixes=("10.0.0.0/24",), unrouted={"six": "hosts have it"})
     )
     with pytest.raises(CniError, match="could not be reached: hosts have it"):
-        reject_unrouted(routes_of(ptp), BOTH)
+        reject_unrouted(read_routes(ptp), BOTH)
     running.close()
 
     assert "give the pool a gateway if routes.pools has *" in caught.value.details

@@ -346,7 +346,7 @@ async def test_calls_during_the_stop_are_to_be_repeated(host: Any, make_call: Ma
     running = asyncio.ensure_future(exchange(host, encode_request(make_call("ADD"))))
     await until(lambda: bool(host.allocator.asked))
 
-    host.server.retire()
+    host.server.stop_accepting()
     host.allocator.responses = [Refusal(Reason.NOT_READY, "the daemon is stopping")]
     host.allocator.gate.set()
 

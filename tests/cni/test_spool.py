@@ -59,9 +59,9 @@ async def test_a_deletion_that_must_wait_stays(
     allocator.responses = [Refusal(Reason.NOT_READY, "soon")]
 
     assert await spool.drain(plugin) == 1
-    assert ([first], ["c1"]) == (list(spool.waiting()), list(spool.unfinished))
+    assert ([first], ["c1"]) == (list(spool.list_pending()), list(spool.unfinished))
     assert await spool.drain(plugin) == 1
-    assert ([], []) == (list(spool.waiting()), list(spool.unfinished))
+    assert ([], []) == (list(spool.list_pending()), list(spool.unfinished))
 
 
 async def test_an_exception_loses_no_deletion(
@@ -121,4 +121,4 @@ async def test_a_missing_directory_is_empty(tmp_path: Path, plugin: Plugin) -> N
     spool = Spool(tmp_path / "gone", tmp_path / "gone")
     spool.tidy()
 
-    assert (spool.waiting(), await spool.drain(plugin)) == ((), 0)
+    assert (spool.list_pending(), await spool.drain(plugin)) == ((), 0)

@@ -19,7 +19,7 @@ exec "$0" -c '
 from pathlib import Path
 from cni.traces import scan_host
 found = scan_host(Path("/none"), (), ["/var/run/netns/a", "/var/run/netns/b", "/run/netns/a"])
-print(sorted(found.namespaces.items()), sorted(found.others))'
+print(sorted(found.namespaces.items()), sorted(found.unknown_namespaces))'
 """
 
 
@@ -41,7 +41,7 @@ def test_the_namespace_of_a_cached_result(tmp_path: Path, more: dict[str, Any], 
     about = {"kind": "cniCacheV1", "containerId": "c1", "ifName": "eth0", "networkName": "net"}
     (tmp_path / "net-c1-eth0").write_text(json.dumps({**about, **more}))
 
-    assert expected == scan_host(tmp_path, (), ()).fresh["net-c1-eth0"].netns
+    assert expected == scan_host(tmp_path, (), ()).new_results["net-c1-eth0"].netns
 
 
 @pytest.mark.root

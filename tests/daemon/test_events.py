@@ -19,7 +19,7 @@ from weaveipam.daemon.events import (
     MESSAGE_TEMPLATES,
     ROUTINE,
     RecentEvents,
-    sentences,
+    format_messages,
 )
 
 
@@ -46,7 +46,7 @@ def eventful() -> Cluster:
 
 def test_a_cluster_tells_its_story(eventful: Cluster) -> None:
     """The events of members and addresses are there, in the order in which they happened."""
-    story = [text for name, report in eventful.reports if name == "a" for text in sentences(report)]
+    story = [text for name, report in eventful.reports if name == "a" for text in format_messages(report)]
 
     expected = [
         "The daemon can allocate addresses.",
@@ -68,7 +68,7 @@ def test_decisions_are_events_without_the_log(eventful: Cluster) -> None:
     expected = ["Pool q was created.", "Pool q was deleted.", "c was removed from the cluster."]
     assert expected == [event.text for event in events if event.text in expected]
     assert {("decided", Level.INFO)} == {(event.event, event.level) for event in events}
-    assert not any(sentences(report) for _, report in eventful.reports if report.event == "decided")
+    assert not any(format_messages(report) for _, report in eventful.reports if report.event == "decided")
 
 
 def test_sentences_have_all_their_fields(eventful: Cluster) -> None:
@@ -83,7 +83,7 @@ def test_sentences_have_all_their_fields(eventful: Cluster) -> None:
 
 def test_texts_of_others_stay_short_text() -> None:
     """Braces or very long text in a field cannot change the rest of an event's message."""
-    (text,) = sentences(Report.info("pod-vanished", key="{peer}" + "x" * 10_000, addresses="10.0.0.1"))
+    (text,) = format_messages(Report.info("pod-vanished", key="{peer}" + "x" * 10_000, addresses="10.0.0.1"))
 
     assert text.startswith("10.0.0.1 of {peer}xxx")
     assert len(text) < CHARACTERS_MAX + 100
@@ -152,7 +152,7 @@ def test_a_transfer_is_kept_after_many_other_events() -> None:
 async def test_waiting_ends_with_the_next_event() -> None:
     """Each waiting client gets the next event. Other reports do not end the wait."""
     recent = RecentEvents()
-    waiting = [asyncio.ensure_future(recent.arrival()) for _ in range(2)]
+    waiting = [asyncio.ensure_future(recent.wait_for_event()) for _ in range(2)]
     await asyncio.sleep(0)
     recent.add(Report.debug("replayed-packet"))
     await asyncio.sleep(0)

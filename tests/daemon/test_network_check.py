@@ -32,7 +32,7 @@ async def inspected(api: Path) -> NodeNetwork:
         return Check(())
 
     assert Notify(InspectionRequested(inspection)) in inspections.request(inspection)
-    inspector.want(inspection)
+    inspector.schedule(inspection)
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(inspector.run(ask))
         await asyncio.wait_for(done.wait(), PATIENCE_S)

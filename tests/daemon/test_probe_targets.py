@@ -14,14 +14,14 @@ from weaveipam.core.protocol.requests.remote import (
 )
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.probe_targets import TARGETS_MAX, choose, targets_of
+from weaveipam.daemon.probe_targets import TARGETS_MAX, choose_targets, targets_of
 
 
 def chosen_by(me: str, names: list[str], dead: str = "") -> set[str]:
     """The targets of one member."""
     states = {name: MemberState.DEAD if name == dead else MemberState.ALIVE for name in names}
     members = [MemberView(Peer(name, 1), Endpoint(name, 1), states[name], 0, 0, name == me) for name in names]
-    return set(choose(members)) - {me}
+    return set(choose_targets(members)) - {me}
 
 
 @pytest.mark.parametrize("count", [1, 2, 7, 8, 9, 10, 50])

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.sockets import bind, listen_tcp, listen_unix, reachable, unlink_unix
+from weaveipam.daemon.sockets import bind, listen_tcp, listen_unix, reachable_endpoint, unlink_unix
 from weaveipam.errors import ConfigError
 
 
@@ -84,7 +84,7 @@ def test_tcp_is_bound_or_refused(host: str) -> None:
 @pytest.mark.parametrize("bound", [Endpoint("10.1.2.3", 5), Endpoint("fd00::1", 5)])
 def test_a_bound_address_is_where_peers_reach_it(bound: Endpoint) -> None:
     """A daemon that binds to one address advertises it, whichever peers it joins."""
-    assert bound == reachable(bound, [Endpoint("127.0.0.1", 1)])
+    assert bound == reachable_endpoint(bound, [Endpoint("127.0.0.1", 1)])
 
 
 def test_behind_a_wildcard_it_is_the_address_towards_the_peers() -> None:
@@ -95,7 +95,7 @@ def test_behind_a_wildcard_it_is_the_address_towards_the_peers() -> None:
     """
     join = [Endpoint("no-such-name.invalid", 1), Endpoint("::1", 1), Endpoint("127.0.0.9", 1)]
 
-    assert Endpoint("127.0.0.1", 7) == reachable(Endpoint("0.0.0.0", 7), join)  # noqa: S104 - not bound here
+    assert Endpoint("127.0.0.1", 7) == reachable_endpoint(Endpoint("0.0.0.0", 7), join)  # noqa: S104 - not bound here
 
 
 def test_a_host_that_reaches_nobody_is_told_to_say_it() -> None:
@@ -109,7 +109,7 @@ def test_a_host_that_reaches_nobody_is_told_to_say_it() -> None:
             pytest.skip("this host has a way to every IPv6 address")
 
     with pytest.raises(ConfigError, match="--advertise HOST:PORT"):
-        reachable(Endpoint("::", 7), [])
+        reachable_endpoint(Endpoint("::", 7), [])
 
 
 @pytest.mark.parametrize(

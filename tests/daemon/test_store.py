@@ -668,7 +668,7 @@ class TestFullDisk:
             opened.store.close()
 
             assert sum((many(number) for number in range(written)), ()) == opened.records
-            assert not opened.cut
+            assert not opened.has_unreadable_commits
 
     @pytest.mark.root
     @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
@@ -803,7 +803,7 @@ def test_a_log_that_is_damaged_is_said_to_be_cut(tmp_path: Path, where: float) -
     shutil.copytree(path.parent, copy)
     whole = Store.open(copy / NAME)
     whole.store.close()
-    assert not whole.cut
+    assert not whole.has_unreadable_commits
     shutil.rmtree(copy)
     shutil.copytree(path.parent, copy)
     store.close()
@@ -813,7 +813,7 @@ def test_a_log_that_is_damaged_is_said_to_be_cut(tmp_path: Path, where: float) -
 
     opened = Store.open(copy / NAME)
     opened.store.close()
-    assert opened.cut
+    assert opened.has_unreadable_commits
     assert opened.records != (Identity(Peer("node-1", 19)),)
 
 

@@ -18,7 +18,7 @@ from weaveipam.daemon.http.application import BODY_BYTES_MAX
 from weaveipam.daemon.http.documents import PROBLEMS
 from weaveipam.daemon.http.fields import Body, Field, Schema
 from weaveipam.daemon.http.operations import GROUPS, OPERATIONS, Operation
-from weaveipam.daemon.http.scopes import ALLOCATING, READING
+from weaveipam.daemon.http.scopes import ALLOCATION_OPERATIONS, READ_OPERATIONS
 
 FILE = Path(__file__).resolve().parents[2] / "weaveipam/daemon/http/openapi.json"
 API_DESCRIPTION = (
@@ -87,15 +87,18 @@ def body_schemas(body: Body) -> dict[str, Schema]:
         if key in body.exclusions:
             others = ", ".join(f"`{other}`" for other in body.exclusions[key])
             description += f" Cannot be combined with {others}."
-        properties[key] = {"description": description, **(schema if field.missing else nullable(schema))}
-    required = [key for key, field in body.form.items() if field.missing]
+        properties[key] = {
+            "description": description,
+            **(schema if field.missing_message else nullable(schema)),
+        }
+    required = [key for key, field in body.form.items() if field.missing_message]
     own = {"type": "object", "required": required, "properties": properties, "additionalProperties": False}
     return schemas | {body.name: own}
 
 
 def parameter(name: str, field: Field, location: str) -> Schema:
     """Returns an OpenAPI parameter object. `location` is `path` or `query`."""
-    required = location == "path" or bool(field.missing)
+    required = location == "path" or bool(field.missing_message)
     return {
         "name": name,
         "in": location,
@@ -124,7 +127,9 @@ def operation_object(name: str, tag: str, operation: Operation) -> Schema:
             "200": {"description": "Success.", "content": {media: {"schema": schema}}},
             **{str(status): {"$ref": f"#/components/responses/{ERRORS[status]}"} for status in statuses},
         },
-        "x-scopes": ["read", "allocate"] if name in READING else ["allocate"] * (name in ALLOCATING),
+        "x-scopes": ["read", "allocate"]
+        if name in READ_OPERATIONS
+        else ["allocate"] * (name in ALLOCATION_OPERATIONS),
         "x-internal": operation.is_internal,
     }
     if operation.is_public:

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.settings import SetEndpoint
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.host_addresses import is_local_address, pod_network_addresses, reachable_addresses
-from weaveipam.daemon.sockets import reachable
+from weaveipam.daemon.sockets import reachable_endpoint
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError
 
@@ -56,7 +56,7 @@ class AdvertisedEndpoint:
         self._node_address = _canonical_address(environ.get(NODE_ADDRESS, ""), host.version)
         self._is_configured = advertise is not None or not host.is_unspecified
         self._can_be_missing = advertise is None
-        self._is_routed = False
+        self._is_preferred = False
         """
         Whether the address came from `NODE_ADDRESS` or the routing table. If not, it is only a fallback.
         """
@@ -83,11 +83,11 @@ class AdvertisedEndpoint:
         """Updates `endpoint` and `is_loopback_only` from the host's current addresses."""
         host = self.endpoint.host
         if self._is_configured or (
-            self._is_routed and is_local_address(host) and not self.is_service_address(host)
+            self._is_preferred and is_local_address(host) and not self.is_service_address(host)
         ):
             return
-        if (found := self._choose_endpoint()) is not None:
-            self.endpoint, self.is_loopback_only = found, False
+        if (endpoint := self._choose_endpoint()) is not None:
+            self.endpoint, self.is_loopback_only = endpoint, False
 
     def _choose_endpoint(self) -> Endpoint | None:
         """
@@ -102,14 +102,14 @@ class AdvertisedEndpoint:
         def is_own(host: str) -> bool:
             return host not in pod_network and not self.is_service_address(host)
 
-        self._is_routed = True
+        self._is_preferred = True
         # Virtual machines often have a first interface with the same address on every host.
         if self._node_address and is_local_address(self._node_address) and is_own(self._node_address):
             return self._bound._replace(host=self._node_address)
         with contextlib.suppress(ConfigError):
-            if is_own((routed := reachable(self._bound, self.join)).host):
+            if is_own((routed := reachable_endpoint(self._bound, self.join)).host):
                 return routed
-        self._is_routed = False
+        self._is_preferred = False
         if (
             not self.is_loopback_only
             and is_local_address(self.endpoint.host)
@@ -120,7 +120,7 @@ class AdvertisedEndpoint:
         return next((self._bound._replace(host=host) for host in hosts), None)
 
 
-async def follow(
+async def keep_endpoint_current(
     advertised: AdvertisedEndpoint,
     transport: Transport,
     ask: Ask,

@@ -87,8 +87,8 @@ class RecentChanges(_Feed[Change]):
             records = (record for record in persist.put if isinstance(record, Leased))
             allocated = [record.allocation for record in records if record.replicated is None]
             # The key of an allocation's record is `NETWORK/KEY`.
-            ended = [record.key.split("/", 1) for record in persist.delete if record.kind == "Leased"]
-            self._add([Change(network, key, None) for network, key in ended])
+            deleted_keys = [record.key.split("/", 1) for record in persist.delete if record.kind == "Leased"]
+            self._add([Change(network, key, None) for network, key in deleted_keys])
             self._add([Change(allocation.network, allocation.key, allocation) for allocation in allocated])
 
 

@@ -40,9 +40,9 @@ class ClaimWorker:
     def __init__(self) -> None:
         self._queue: asyncio.Queue[ClaimsRequested] = asyncio.Queue()
 
-    def want(self, wanted: ClaimsRequested) -> None:
+    def submit(self, batch: ClaimsRequested) -> None:
         """Queues a batch of claims."""
-        self._queue.put_nowait(wanted)
+        self._queue.put_nowait(batch)
 
     async def run(self, ask: Ask) -> None:
         """Executes queued batches until cancelled."""
@@ -51,11 +51,11 @@ class ClaimWorker:
                 tasks.create_task(_execute_batch(ask, await self._queue.get()))
 
 
-async def _execute_batch(ask: Ask, wanted: ClaimsRequested) -> None:
+async def _execute_batch(ask: Ask, batch: ClaimsRequested) -> None:
     refusals = await asyncio.gather(
-        *(_execute_claim(ask, wanted.claims, body) for body in wanted.claims.bodies)
+        *(_execute_claim(ask, batch.claims, body) for body in batch.claims.bodies)
     )
-    await ask(ClaimsDone(wanted, ClaimResults(tuple(refusals))))
+    await ask(ClaimsDone(batch, ClaimResults(tuple(refusals))))
 
 
 async def _execute_claim(ask: Ask, claims: Claims, body: bytes) -> Refused | None:

@@ -104,9 +104,11 @@ def merge_parts(stored: Sequence[Record]) -> tuple[tuple[Record, ...], StoredCon
     head = next((record.config for record in config_records if isinstance(record, ConfigHead)), None)
     if whole is None or head is None:
         return tuple(stored), StoredConfig(whole, whole)
-    changed = [record for record in config_records if isinstance(record, ConfigPool)]
-    put = [record.pool for record in changed if record.pool is not None]
-    pools = with_changes(whole.pools, put, [record.name for record in changed if record.pool is None])
+    pool_parts = [record for record in config_records if isinstance(record, ConfigPool)]
+    updated_pools = [record.pool for record in pool_parts if record.pool is not None]
+    pools = with_changes(
+        whole.pools, updated_pools, [record.name for record in pool_parts if record.pool is None]
+    )
     exists = dict.fromkeys(whole.networks, True)
     exists.update(
         (record.name, record.exists) for record in config_records if isinstance(record, ConfigNetwork)

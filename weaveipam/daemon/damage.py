@@ -79,15 +79,15 @@ class Damage:
         )
 
 
-def write_summary(aside: Path, damage: Damage) -> None:
+def write_summary(damaged_store: Path, damage: Damage) -> None:
     """Writes the summary for the damaged store that is, or will be, at `damaged_store`. Raises OSError."""
-    files.replace(_summary_path(aside), json.dumps(asdict(damage)).encode() + b"\n", 0o600)
+    files.replace(_summary_path(damaged_store), json.dumps(asdict(damage)).encode() + b"\n", 0o600)
 
 
-def read_summary(aside: Path) -> Damage | None:
+def read_summary(damaged_store: Path) -> Damage | None:
     """Returns the summary for a damaged store, or None if the summary is missing or unreadable."""
     try:
-        stored = json.loads(_summary_path(aside).read_bytes())
+        stored = json.loads(_summary_path(damaged_store).read_bytes())
         lost = None if stored["lost"] is None else int(stored["lost"])
         return Damage(str(stored["cause"]), int(stored["intact"]), int(stored["allocations"]), lost)
     except (OSError, ValueError, KeyError, TypeError):
@@ -175,32 +175,32 @@ class _Losses:
 
     def describe(self) -> str:
         """Returns a human-readable list of the latest subjects, followed by the number of omitted ones."""
-        shown = self.subjects[-NAMED_MAX:]
-        if not shown:
+        latest_subjects = self.subjects[-NAMED_MAX:]
+        if not latest_subjects:
             return f"{self.count:,} (see the log)"
-        more = self.count - len(shown)
-        return ", ".join(shown) + (f" and {more:,} more" if more > 0 else "")
+        more = self.count - len(latest_subjects)
+        return ", ".join(latest_subjects) + (f" and {more:,} more" if more > 0 else "")
 
 
 def damage_problems(store: Path) -> list[Problem]:
     """Returns one problem for each damaged store that has been set aside next to `store`."""
     prefix = store.name + CORRUPT_INFIX
     names = {file.name.removesuffix("-wal") for file in store.parent.glob(f"{prefix}*")}
-    found = (store.with_name(name) for name in sorted(names) if name.removeprefix(prefix).isdigit())
-    return [Problem("store-damaged", _describe(aside)) for aside in found]
+    damaged_stores = (store.with_name(name) for name in sorted(names) if name.removeprefix(prefix).isdigit())
+    return [Problem("store-damaged", _describe(damaged_store)) for damaged_store in damaged_stores]
 
 
-def _describe(aside: Path) -> str:
-    damage = read_summary(aside)
+def _describe(damaged_store: Path) -> str:
+    damage = read_summary(damaged_store)
     cause = "" if damage is None else f" ({damage.cause})"
     outcome = "Any of its records may be lost" if damage is None else damage.outcome
     return (
         f"the daemon's store was damaged{cause}, so the daemon took a new identity. {outcome}. "
         "Check the disk, and compare `weaveipam allocations` with the containers and machines that use "
         "addresses from this node. Then remove the earlier identity, and restore missing allocations with "
-        f"`weaveipam claim`. To clear this finding, move or delete {aside}* on this node"
+        f"`weaveipam claim`. To clear this finding, move or delete {damaged_store}* on this node"
     )
 
 
-def _summary_path(aside: Path) -> Path:
-    return aside.with_name(aside.name + SUMMARY_SUFFIX)
+def _summary_path(damaged_store: Path) -> Path:
+    return damaged_store.with_name(damaged_store.name + SUMMARY_SUFFIX)

@@ -317,7 +317,7 @@ class Driver:
         effects = self._submit_inputs(asyncio.get_running_loop().time())
         self._counts["batches"] += 1
         notifications = (effect.notification for effect in effects if type(effect) is Notify)
-        if (losses := [each for each in notifications if type(each) is Loss]) and self.on_losses is not None:
+        if (losses := [item for item in notifications if type(item) is Loss]) and self.on_losses is not None:
             self.on_losses(losses)
         persists = [effect for effect in effects if isinstance(effect, Persist)]
         if persists:

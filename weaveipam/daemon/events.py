@@ -123,7 +123,7 @@ class RecentEvents:
         self._is_ready |= report.event == "ready"
         if report.event == "member-joined" and not self._is_ready:
             return
-        self._append(report.level, report.event, sentences(report))
+        self._append(report.level, report.event, format_messages(report))
 
     def add_decision(self, decided: DecisionsApplied) -> None:
         """Adds a `decided` event for each change. Controllers reread the pools when they see one."""
@@ -154,12 +154,12 @@ class RecentEvents:
         events = heapq.merge(self._routine, self._notable, key=lambda event: event.id)
         return [event for event in events if event.id > event_id]
 
-    async def arrival(self) -> None:
+    async def wait_for_event(self) -> None:
         """Waits until the next event is added."""
         await self._arrived.wait()
 
 
-def sentences(report: Report) -> list[str]:
+def format_messages(report: Report) -> list[str]:
     """Returns the operator-facing messages for a report, or an empty list if it is only logged."""
     sentence = MESSAGE_TEMPLATES.get(report.event)
     if sentence is None:

@@ -61,7 +61,7 @@ class Historian:
         """Records the starts and ends of allocations that have just been committed to the store."""
         for transition in transitions:
             if self._logs_allocations:
-                self._report.write(_line(transition))
+                self._report.write(_transition_report(transition))
             if transition.ending is None or not self._is_enabled:
                 continue
             if not self._unwritten:
@@ -111,8 +111,8 @@ class Historian:
     def _read(self, effect: ReadHistory) -> HistoryRead:
         now = int(time.time())
         stored = self._try_io(lambda: self._file.read(effect.query, now)) if self._is_enabled else None
-        found = stored or History((), now)
-        return HistoryRead(effect, replace(found, entries=effect.present + found.entries))
+        history = stored or History((), now)
+        return HistoryRead(effect, replace(history, entries=effect.present + history.entries))
 
     def _try_io(self, work: Callable[[], T]) -> T | None:
         """Returns the result of `work`, or logs the error and returns None if the disk fails."""
@@ -123,7 +123,7 @@ class Historian:
             return None
 
 
-def _line(transition: Transition) -> Report:
+def _transition_report(transition: Transition) -> Report:
     allocation, ending = transition
     fields = {
         "addresses": format_allocation(allocation),

@@ -97,16 +97,16 @@ class HistoryFile:
         select = "SELECT id FROM terms WHERE term = ? AND until >= ? AND since <= ? ORDER BY id DESC LIMIT ?"
         bounds = (max(query.start, oldest), query.end, ENDED_MAX + 1)
         with self._transaction(now) as connection:
-            found = {
+            matching_ids = {
                 row for term in _query_terms(query) for row in connection.execute(select, (term, *bounds))
             }
             entries = tuple(
                 decode_history(entry)
-                for row in sorted(found, reverse=True)[:ENDED_MAX]
+                for row in sorted(matching_ids, reverse=True)[:ENDED_MAX]
                 for (entry,) in connection.execute("SELECT entry FROM entries WHERE id = ?", row)
             )
             (since,) = connection.execute("SELECT since FROM complete").fetchone()
-        return History(entries, max(since, oldest, self._gap_at), more=len(found) > ENDED_MAX)
+        return History(entries, max(since, oldest, self._gap_at), more=len(matching_ids) > ENDED_MAX)
 
     def delete(self) -> bool:
         """Deletes the database files, which works on a full disk. Returns whether any file existed."""
@@ -179,8 +179,8 @@ def _note_gap(connection: sqlite3.Connection, at: int) -> None:
 def _index_terms(allocation: Allocation) -> set[bytes]:
     """Returns the index terms under which an allocation can be found."""
     blocks = {
-        _block_term(given.family, given.range.start, given.range.size)
-        for given in allocation.client_addresses
+        _block_term(assigned.family, assigned.range.start, assigned.range.size)
+        for assigned in allocation.client_addresses
     }
     return blocks.union(map(_user_term, search_terms(allocation)))
 

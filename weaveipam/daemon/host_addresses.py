@@ -41,10 +41,10 @@ class _Address(NamedTuple):
 
 def is_local_address(host: str) -> bool:
     """Returns whether an IP address is assigned to an interface of this host that is up."""
-    wanted = ipaddress.ip_address(host)
-    if wanted.is_loopback:
+    address = ipaddress.ip_address(host)
+    if address.is_loopback:
         return True
-    family = socket.AF_INET if isinstance(wanted, ipaddress.IPv4Address) else socket.AF_INET6
+    family = socket.AF_INET if isinstance(address, ipaddress.IPv4Address) else socket.AF_INET6
     with socket.socket(family, socket.SOCK_DGRAM) as sock:
         try:
             sock.connect((host, _DISCARD_PORT))  # connecting a UDP socket sends no packet
@@ -52,7 +52,7 @@ def is_local_address(host: str) -> bool:
             return False
         # The kernel only picks the destination as the source address if the host has that address. Unlike a
         # test with `bind`, this does not depend on net.ipv4.ip_nonlocal_bind.
-        return ipaddress.ip_address(sock.getsockname()[0].partition("%")[0]) == wanted
+        return ipaddress.ip_address(sock.getsockname()[0].partition("%")[0]) == address
 
 
 def reachable_addresses(family: socket.AddressFamily) -> list[str]:

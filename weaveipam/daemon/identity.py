@@ -104,10 +104,10 @@ def _store_machine_hash(opened: Opened, identity: Identity) -> None:
 
 def _report_damage(opened: Opened, reporter: Reporter) -> None:
     if opened.set_aside is not None:
-        found = f": {opened.damage.cause}. {opened.damage.outcome}" if opened.damage else ""
-        detail = f"the store was damaged{found}. It is kept under another name. Run weaveipam check"
+        summary = f": {opened.damage.cause}. {opened.damage.outcome}" if opened.damage else ""
+        detail = f"the store was damaged{summary}. It is kept under another name. Run weaveipam check"
         reporter(Report.error("store-set-aside", kept=str(opened.set_aside), detail=detail))
-    if opened.cut:
+    if opened.has_unreadable_commits:
         detail = (
             "the last records of the store cannot be read, probably because of a power failure or a bad "
             "disk. If no other daemon has them, addresses that are in use may be allocated again"

@@ -20,7 +20,7 @@ from weaveipam.daemon.store import Opened
 from weaveipam.errors import DiskFullError
 
 
-def with_idle_dates(opened: Opened) -> Opened:
+def repair_idle_dates(opened: Opened) -> Opened:
     """
     Gives every idle name a reliable timestamp, and returns the store with its updated records.
 
@@ -30,15 +30,15 @@ def with_idle_dates(opened: Opened) -> Opened:
         StorageError: the disk has failed.
     """
     now = int(time.time())
-    dated = tuple(
+    updates = tuple(
         replace(record, allocation=record.allocation.idle_since(now))
         for record in opened.records
         if isinstance(record, Leased) and record.allocation.lacks_idle_timestamp
     )
-    if not dated:
+    if not updates:
         return opened
     try:
-        opened.store.write([Persist(dated, (), Durability.HOST)])
+        opened.store.write([Persist(updates, (), Durability.HOST)])
     except DiskFullError:
         opened.store.resume()
         return opened

@@ -128,7 +128,7 @@ class Reporter:
             window.suppressed_count += 1
             return
         window.lines_count += 1
-        fields = {f"{key}_" if key in _RESERVED else key: _short(value) for key, value in report.fields}
+        fields = {f"{key}_" if key in _RESERVED else key: _truncate(value) for key, value in report.fields}
         if window.suppressed_count:
             fields["suppressed"] = window.suppressed_count
             window.suppressed_count = 0
@@ -168,7 +168,7 @@ class Reporter:
         return window
 
 
-def _short(value: str | int) -> str | int:
+def _truncate(value: str | int) -> str | int:
     """Returns a field value, truncated if it is a very long string."""
     if isinstance(value, int) or len(value) <= FIELD_CHARACTERS_MAX:
         return value

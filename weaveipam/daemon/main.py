@@ -43,7 +43,7 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside
-from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
+from weaveipam.daemon.advertise import AdvertisedEndpoint, keep_endpoint_current
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.damage import LossLog
 from weaveipam.daemon.driver import Driver
@@ -57,7 +57,7 @@ from weaveipam.daemon.identity import (
     machine_hash,
     warn_of_renamed_host,
 )
-from weaveipam.daemon.idle_dates import with_idle_dates
+from weaveipam.daemon.idle_dates import repair_idle_dates
 from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
@@ -68,7 +68,7 @@ from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.listeners import ApiSources, open_listeners
 from weaveipam.daemon.lock import DaemonLock
 from weaveipam.daemon.log import Reporter
-from weaveipam.daemon.metrics import Metrics, counts_of
+from weaveipam.daemon.metrics import Metrics, collect_counters
 from weaveipam.daemon.network_check import Inspector
 from weaveipam.daemon.notify import Notifier
 from weaveipam.daemon.paging import ask_in_pages
@@ -173,7 +173,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
         _warn_if_unencrypted(keyring, reporter)
         ask = partial(ask_in_pages, driver.ask)
-        metrics = Metrics(ask, partial(counts_of, driver, transport, reporter))
+        metrics = Metrics(ask, partial(collect_counters, driver, transport, reporter))
         editor = KeyringEditor(key_file, driver.ask)
         reloader = Reloader(config, read, ask, editor, reporter)
         reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
@@ -192,14 +192,14 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
             "previous cluster": guard.run(ask),
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
-            "addresses": follow(advertised, transport, driver.ask, reporter),
+            "addresses": keep_endpoint_current(advertised, transport, driver.ask, reporter),
             "inspector": inspector.run(
                 ask, partial(_local_problems, losses, guard, kubernetes, sources, metrics)
             ),
         }
         await _run_until_stopped(driver_task, stop_signal, background)
         _announce_stop(notifier, reporter)
-        cni.retire()
+        cni.stop_accepting()
         # Stop the driver before the sockets close, so that waiting clients get a response.
         await _stop_driver(driver, driver_task)
     reporter.flush()
@@ -263,8 +263,8 @@ async def _open_store(
 
 
 def _set_state_aside(config: Config, reason: str, reporter: Reporter) -> None:
-    kept = set_aside.move_state(config.data_dir)
-    reporter(Report.warning("state-set-aside", kept=str(kept), detail=reason))
+    directory = set_aside.move_state(config.data_dir)
+    reporter(Report.warning("state-set-aside", kept=str(directory), detail=reason))
 
 
 def _resolve_identity(
@@ -285,7 +285,7 @@ def _resolve_identity(
         config = read(at_start=True)
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
-    opened = with_idle_dates(renew_if_restored(config, opened, reporter))
+    opened = repair_idle_dates(renew_if_restored(config, opened, reporter))
     return config, read, opened, ensure_identity(config, opened, machine, reporter)
 
 
@@ -433,9 +433,9 @@ def _dispatch(
             reporter.recent.add_decision(notification)
             guard.wake()
         case InspectionRequested():
-            inspector.want(notification.inspection)
+            inspector.schedule(notification.inspection)
         case ClaimsRequested():
-            claims.want(notification)
+            claims.submit(notification)
         case KeyMismatch() if keys is not None:
             keys.read_soon()
         case _:

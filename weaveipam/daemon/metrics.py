@@ -61,10 +61,10 @@ _COUNTERS: Sequence[tuple[str, str, str, Sequence[str]]] = (
     ("network_errors", "Network errors.", "errors", ("errno",)),
     ("events", "Log events.", "events", ("event",)),
 )
-"""The name, help text, key prefix in `counts_of`, and label names of each counter metric."""
+"""The name, help text, key prefix in `collect_counters`, and label names of each counter metric."""
 
 
-def counts_of(driver: Driver, transport: Transport, reporter: Reporter) -> dict[str, float]:
+def collect_counters(driver: Driver, transport: Transport, reporter: Reporter) -> dict[str, float]:
     """Returns the counters of all of the daemon's components, with keys such as `packets.in.stream`."""
     seconds = {f"commit_seconds.{key.name.lower()}": spent for key, spent in driver.commit_seconds.items()}
     events = {f"events.{event}": count for event, count in reporter.counts.items()}
@@ -126,7 +126,7 @@ class Metrics:
         report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
         progress = await self._ask(GetDecisionProgress())
         counts = report.counts if isinstance(report, MemberReport) else ()
-        pool_lines = await _pool_lines(status.pools, counts) if isinstance(status, Status) else []
+        pool_lines = await _format_pool_metrics(status.pools, counts) if isinstance(status, Status) else []
         self._snapshot.status = replace(status, pools=()) if isinstance(status, Status) else None
         self._snapshot.network = report.network if isinstance(report, MemberReport) else None
         self._snapshot.unannounced = self.count_unannounced()
@@ -137,7 +137,7 @@ class Metrics:
         return b"".join([generate_latest(self._registry), *pool_lines])
 
 
-async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> list[bytes]:
+async def _format_pool_metrics(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> list[bytes]:
     """Formats the per-pool metrics in chunks, and returns their text grouped by metric family."""
     lines: dict[str, list[bytes]] = {}
     networks: dict[str, str] = {}
@@ -148,9 +148,9 @@ async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> l
             lines.setdefault(family.name, [help_line, b"\n", type_line, b"\n"]).append(samples)
 
     async for chunk in in_chunks(uses, POOLS_PER_CHUNK):
-        shown = [use for use in chunk if not is_name_pool(use.pool)]
-        networks.update((use.pool.name, use.pool.network) for use in shown)
-        add(_pool_metrics(shown))
+        visible_uses = [use for use in chunk if not is_name_pool(use.pool)]
+        networks.update((use.pool.name, use.pool.network) for use in visible_uses)
+        add(_pool_metrics(visible_uses))
     async for count_chunk in in_chunks(counts, POOLS_PER_CHUNK):
         add(_pool_family_metrics(networks, count_chunk))
     return [text for family in lines.values() for text in family]

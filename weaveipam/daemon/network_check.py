@@ -39,7 +39,7 @@ from weaveipam.core.protocol.requests.network import (
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.probe_targets import choose, targets_of
+from weaveipam.daemon.probe_targets import choose_targets, targets_of
 
 INTERVAL_S = 10.0
 """Seconds between polls for the cached findings, which cost the routes process almost nothing."""
@@ -81,7 +81,7 @@ async def inspect_local_host(ask: Ask) -> None:
 
 
 async def inspect_members(
-    ask: Ask, asked: AskMembers, timeout_s: float = INSPECTION_TIMEOUT_S
+    ask: Ask, request: AskMembers, timeout_s: float = INSPECTION_TIMEOUT_S
 ) -> MemberResponses | Refusal:
     """
     Requests reports from members, and polls those that are still inspecting until they have finished.
@@ -91,7 +91,7 @@ async def inspect_members(
     """
     loop = asyncio.get_running_loop()
     deadline, retry = loop.time() + timeout_s, Retry(*_RETRY_DELAYS_S)
-    first = await ask(asked)
+    first = await ask(request)
     if not isinstance(first, MemberResponses):
         assert isinstance(first, Refusal), first
         return first
@@ -99,7 +99,7 @@ async def inspect_members(
     while (names := _still_inspecting(latest)) and loop.time() < deadline:
         retry.slow_down()
         await asyncio.sleep(max(retry.pause_s, len(names) / _MEMBERS_PER_S))
-        polled = await ask(AskMembers(asked.request, names, asked.wait_s))
+        polled = await ask(AskMembers(request.request, names, request.wait_s))
         if not isinstance(polled, MemberResponses):
             break
         latest = polled
@@ -124,34 +124,36 @@ class Inspector:
         """Creates an inspector. `socket` is the path of the daemon's own API socket."""
         self._restart_s = restart_s
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
-        self._wanted: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
+        self._queued: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
         self._probe_lock = asyncio.Lock()
         self._probed_at = -math.inf
         """When the last probe started, on the event loop's clock."""
 
-    def want(self, inspection: Inspection) -> None:
+    def schedule(self, inspection: Inspection) -> None:
         """Schedules an inspection to run as soon as possible."""
-        self._wanted[inspection.depth].append(inspection)
+        self._queued[inspection.depth].append(inspection)
         self._due[inspection.depth].set()
 
-    async def run(self, ask: Ask, more: Callable[[], Iterable[Problem]] = tuple) -> None:
-        """Runs inspections until cancelled. `more` returns additional findings for each report."""
+    async def run(self, ask: Ask, extra_findings: Callable[[], Iterable[Problem]] = tuple) -> None:
+        """Runs inspections until cancelled. The result of `extra_findings` is added to each report."""
         self._probed_at = asyncio.get_running_loop().time()  # delay the first probe: no peer is known yet
         # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
         # the other's addresses.
-        await asyncio.gather(*(self._serve(ask, depth, more) for depth in Depth))
+        await asyncio.gather(*(self._serve(ask, depth, extra_findings) for depth in Depth))
 
-    async def _serve(self, ask: Ask, depth: Depth, more: Callable[[], Iterable[Problem]]) -> None:
+    async def _serve(self, ask: Ask, depth: Depth, extra_findings: Callable[[], Iterable[Problem]]) -> None:
         """Runs the inspections of one depth. Each run satisfies all requests that were queued before it."""
         due = self._due[depth]
         while True:
             if depth is not Depth.LAST:
                 await due.wait()
             due.clear()
-            done, self._wanted[depth] = tuple(self._wanted[depth]), []
+            inspections, self._queued[depth] = tuple(self._queued[depth]), []
             network = await self._inspect(ask, depth)
-            await ask(ReportNetwork(replace(network, findings=(*network.findings, *more())), done))
+            await ask(
+                ReportNetwork(replace(network, findings=(*network.findings, *extra_findings())), inspections)
+            )
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
 
@@ -221,9 +223,9 @@ async def _prepare_probe_targets(ask: Ask) -> list[dict[str, object]]:
 
     Clients cannot influence which members are probed.
     """
-    known = await ask(GetMembers())
-    members = known.members if isinstance(known, MemberList) else ()
-    names = tuple(choose(members))
+    member_list = await ask(GetMembers())
+    members = member_list.members if isinstance(member_list, MemberList) else ()
+    names = tuple(choose_targets(members))
     if len(names) <= 1:
         return []
     request = GetReport(inspection=new_inspection(Depth.ADDRESSES))
@@ -238,9 +240,9 @@ def _parse_network(document: Any) -> NodeNetwork:
         findings=tuple(Problem(str(kind), str(detail)) for kind, detail in document["findings"]),
         settings=tuple((str(name), str(value)) for name, value in document["settings"]),
         addresses=tuple(map(str, document["addresses"])),
-        probes=_probes(document["probes"]),
+        probes=_parse_probes(document["probes"]),
     )
 
 
-def _probes(documents: Sequence[Any]) -> tuple[Probe, ...]:
+def _parse_probes(documents: Sequence[Any]) -> tuple[Probe, ...]:
     return tuple(Probe(**{**probe, "family": Family(probe["family"])}) for probe in documents)

@@ -63,7 +63,7 @@ async def ask_in_pages(ask: Ask, request: Request) -> Response:
         case GetReport():
             return await _fetch_report(ask, request)
         case AskMembers(GetReport() as query):
-            return await _reports(ask, request, query)
+            return await _fetch_member_reports(ask, request, query)
         case _:
             return await ask(request)
 
@@ -89,9 +89,9 @@ async def _fetch_allocations(ask: Ask, request: GetAllocations) -> Response:
             return page
         pages.append(page)
         if not page.more:
-            allocations = chain.from_iterable(each.allocations for each in pages)
+            allocations = chain.from_iterable(part.allocations for part in pages)
             left_s = chain.from_iterable(
-                each.expires_in_s or (None,) * len(each.allocations) for each in pages
+                part.expires_in_s or (None,) * len(part.allocations) for part in pages
             )
             return replace(page, allocations=tuple(allocations), expires_in_s=tuple(left_s))
         request = replace(request, after=(page.allocations[-1].network, page.allocations[-1].key))
@@ -105,13 +105,13 @@ async def _fetch_report(ask: Ask, query: GetReport) -> Response:
     while isinstance(page := await ask(_next_page_query(query, after)), MemberReport):
         pages.append(page)
         if not page.last_pool:
-            return _joined(pages)
+            return _merge_pages(pages)
         after = page.last_pool
         await yield_to_clients()
     return page
 
 
-async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
+async def _fetch_member_reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
     """
     Fetches all pages of each member's report.
 
@@ -119,31 +119,32 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
     dropped.
     """
     pages: dict[Peer, list[MemberReport]] = {}
-    done: list[MemberResponse] = []
+    finished_responses: list[MemberResponse] = []
     silent = {}
     # The members to query next, by the pool after which their next page starts. For the first page, an empty
     # list means all members.
-    due = {"": [*request.names]}
-    while due:
-        names = due.pop(after := min(due))
-        found = await ask(replace(request, request=_next_page_query(query, after), names=tuple(names)))
-        if not isinstance(found, MemberResponses):
-            return found
-        silent.update({member.peer: member for member in found.silent})
-        for response in found.responses:
+    names_by_cursor = {"": [*request.names]}
+    while names_by_cursor:
+        names = names_by_cursor.pop(after := min(names_by_cursor))
+        replies = await ask(replace(request, request=_next_page_query(query, after), names=tuple(names)))
+        if not isinstance(replies, MemberResponses):
+            return replies
+        silent.update({member.peer: member for member in replies.silent})
+        for response in replies.responses:
             peer, page = response.peer, response.response
             if not isinstance(page, MemberReport):
-                done.append(response)
+                finished_responses.append(response)
             elif after and peer not in pages:
-                due.setdefault("", []).append(peer.name)  # the member has taken a new identity: start over
+                # The member has taken a new identity, so start again from its first page.
+                names_by_cursor.setdefault("", []).append(peer.name)
             elif page.last_pool > after:
                 pages.setdefault(peer, []).append(page)
-                due.setdefault(page.last_pool, []).append(peer.name)
+                names_by_cursor.setdefault(page.last_pool, []).append(peer.name)
             else:
-                done.append(MemberResponse(peer, _joined([*pages.pop(peer, ()), page])))
+                finished_responses.append(MemberResponse(peer, _merge_pages([*pages.pop(peer, ()), page])))
         await yield_to_clients()
-    done.sort(key=lambda response: response.peer)
-    return MemberResponses(tuple(done), tuple(silent[peer] for peer in sorted(silent)))
+    finished_responses.sort(key=lambda response: response.peer)
+    return MemberResponses(tuple(finished_responses), tuple(silent[peer] for peer in sorted(silent)))
 
 
 def _next_page_query(query: GetReport, pool: str) -> GetReport:
@@ -151,7 +152,7 @@ def _next_page_query(query: GetReport, pool: str) -> GetReport:
     return replace(query, page=PoolPage(pool, POOLS), inspection=None if pool else query.inspection)
 
 
-def _joined(pages: Sequence[MemberReport]) -> MemberReport:
+def _merge_pages(pages: Sequence[MemberReport]) -> MemberReport:
     """Merges the pages of a report into the first page."""
     counts = tuple(count for page in pages for count in page.counts)
     problems = dict.fromkeys(problem for page in pages for problem in page.problems)

@@ -16,7 +16,7 @@ TARGETS_MAX = 6
 """The most members that one node probes. In a cluster of up to seven nodes, each probes all the others."""
 
 
-def choose(members: Sequence[MemberView]) -> list[str]:
+def choose_targets(members: Sequence[MemberView]) -> list[str]:
     """
     Returns the names of this node and of the members that it probes. `members` must be sorted by name.
 

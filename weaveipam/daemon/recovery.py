@@ -114,15 +114,15 @@ def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
     if salvage.unread_pages or any(not row or row[0] == b"StoredName" for row in lost):
         # This record states that the stored names are complete, which may no longer be true.
         intact.pop(NamesListed(0).record_key, None)
-    found = list(intact.values())
+    intact_records = list(intact.values())
     is_complete = not salvage.unread_pages and all(row and row[0] in _UNRELATED_KINDS for row in lost)
     records = (
-        *(_successor(record, incarnation, rng) for record in found if isinstance(record, Identity)),
-        *(record for record in found if isinstance(record, KnownPeer | Left)),
-        *_cluster_state(found, is_complete=is_complete),
-        *_allocations(found),
+        *(_successor(record, incarnation, rng) for record in intact_records if isinstance(record, Identity)),
+        *(record for record in intact_records if isinstance(record, KnownPeer | Left)),
+        *_choose_cluster_records(intact_records, is_complete=is_complete),
+        *_choose_allocations(intact_records),
     )
-    return Recovery(records, len(found), len(lost) + salvage.unread_pages * _PAGE_RECORDS_MAX)
+    return Recovery(records, len(intact_records), len(lost) + salvage.unread_pages * _PAGE_RECORDS_MAX)
 
 
 def identity_text(records: Iterable[Record]) -> str:
@@ -151,7 +151,7 @@ def _successor(old: Identity, incarnation: int, rng: Random) -> Identity:
     return Identity(next_identity((old.peer, by_clock), rng), old.machine)
 
 
-def _cluster_state(records: Sequence[Record], *, is_complete: bool) -> list[Record]:
+def _choose_cluster_records(records: Sequence[Record], *, is_complete: bool) -> list[Record]:
     """
     Returns the records about the cluster that are safe to keep.
 
@@ -181,7 +181,7 @@ def _member_names(records: Iterable[Record]) -> set[str]:
     return names
 
 
-def _allocations(records: Sequence[Record]) -> list[Leased]:
+def _choose_allocations(records: Sequence[Record]) -> list[Leased]:
     """
     Returns the allocations to keep, skipping any whose key or addresses duplicate an earlier one.
 
@@ -191,11 +191,11 @@ def _allocations(records: Sequence[Record]) -> list[Leased]:
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]
     returned = [Leased(granted) for grant in grants for granted in grant.allocations if not granted.is_idle]
-    allocations, kept = AllocationTable(), []
+    allocations, survivors = AllocationTable(), []
     for record in (*stored, *returned):
         allocation = record.allocation
-        is_taken = any(allocations.within(ring, addresses) for ring, addresses in allocation.ranges)
-        if not is_taken and allocations.get(allocation.network, allocation.key) is None:
+        is_duplicate = any(allocations.within(ring, addresses) for ring, addresses in allocation.ranges)
+        if not is_duplicate and allocations.get(allocation.network, allocation.key) is None:
             allocations.add(allocation)
-            kept.append(record)
-    return kept
+            survivors.append(record)
+    return survivors

@@ -151,19 +151,19 @@ class RefusalTracker:
     def counts(self) -> Counter[str]:
         """Returns the number of rejections in all current findings, by reason."""
         counts: Counter[str] = Counter()
-        for clients in self._persistent():
+        for clients in self._groups_to_report():
             counts[clients[0].latest.reason] += _count(clients)
         return counts
 
     def problems(self) -> list[Problem]:
         """Returns one finding for each target and reason, starting with the most rejections."""
-        groups = sorted(self._persistent(), key=_count, reverse=True)
+        groups = sorted(self._groups_to_report(), key=_count, reverse=True)
         details = [_describe(clients) for clients in groups[: symptoms.FINDINGS_MAX]]
         if omitted := len(groups) - len(details):
             details[-1] += f" Requests for {omitted} more pools or ranges are being refused too."
         return [Problem(symptoms.REQUESTS_REFUSED, detail) for detail in details]
 
-    def _persistent(self) -> list[list[_Client]]:
+    def _groups_to_report(self) -> list[list[_Client]]:
         """Forgets clients that have given up, and returns the waiting clients of each group to report."""
         now = self._clock()
         for group in self._groups.values():

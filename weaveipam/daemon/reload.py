@@ -220,14 +220,14 @@ class Reloader:
         marked as refused.
         """
         clock = asyncio.get_running_loop().time
-        deadline, by_name = clock() + wait_s, {each.name: each for each in outcomes}
+        deadline, by_name = clock() + wait_s, {outcome.name: outcome for outcome in outcomes}
         failure: Refusal | None = None
         for pool in cluster_pools:
             if pool.name not in self._edited or by_name.get(pool.name) != PoolOutcome(pool.name, "unchanged"):
                 continue
-            repeat = ChangePool(pool.name, pool, pool, wait_s=max(0.0, deadline - clock()))
-            if isinstance(response := failure or await self._ask(repeat), Refusal):
-                by_name[pool.name] = _refused(pool.name, response)
+            no_op_change = ChangePool(pool.name, pool, pool, wait_s=max(0.0, deadline - clock()))
+            if isinstance(response := failure or await self._ask(no_op_change), Refusal):
+                by_name[pool.name] = _refused_outcome(pool.name, response)
                 failure = response if response.reason is Reason.NOT_READY else None
         return list(by_name.values())
 
@@ -243,7 +243,7 @@ class Reloader:
         else:
             response = await self._ask(ChangePool(name, step.base, step.wanted, wait_s=wait_s))
         if isinstance(response, Refusal):
-            return _refused(name, response)
+            return _refused_outcome(name, response)
         return PoolOutcome(name, "created" if step.base is None else "changed")
 
     async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Response:
@@ -270,7 +270,7 @@ class Reloader:
         self._report(Report(Level.INFO, "reloaded", fields))
 
 
-def _refused(name: str, refusal: Refusal) -> PoolOutcome:
+def _refused_outcome(name: str, refusal: Refusal) -> PoolOutcome:
     return PoolOutcome(name, "refused", f"{refusal.reason.value}: {refusal.detail}")
 
 

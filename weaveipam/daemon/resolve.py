@@ -53,8 +53,8 @@ def system_lookup(host: str, family: socket.AddressFamily) -> tuple[str, ...]:
         OSError: the name does not exist, or no DNS server responded.
         ValueError: `host` is not a valid name (UnicodeError is a ValueError).
     """
-    found = socket.getaddrinfo(host, None, family=family, type=socket.SOCK_DGRAM)
-    return tuple(dict.fromkeys(str(entry[4][0]) for entry in found))
+    address_infos = socket.getaddrinfo(host, None, family=family, type=socket.SOCK_DGRAM)
+    return tuple(dict.fromkeys(str(entry[4][0]) for entry in address_infos))
 
 
 @functools.lru_cache(maxsize=8192)
@@ -133,16 +133,16 @@ class Resolver:
         if family is not None:
             callback(host if family == self._family else None)
             return
-        name = self._names.get(host) or self._add(host)
-        if not name.is_resolving and self._clock() >= name.stale_at and self._lookups_running < LOOKUPS_MAX:
-            self._start_lookup(host, name)
-        address = name.next_address()
-        if address is not None or not name.is_resolving:
+        entry = self._names.get(host) or self._add(host)
+        if not entry.is_resolving and self._clock() >= entry.stale_at and self._lookups_running < LOOKUPS_MAX:
+            self._start_lookup(host, entry)
+        address = entry.next_address()
+        if address is not None or not entry.is_resolving:
             callback(address)
             return
-        name.waiting.append(callback)
-        if len(name.waiting) > WAITING_MAX:
-            name.waiting.popleft()(None)
+        entry.waiting.append(callback)
+        if len(entry.waiting) > WAITING_MAX:
+            entry.waiting.popleft()(None)
 
     def close(self) -> None:
         """Empties the cache, and ignores the results of lookups that are still running."""
@@ -156,39 +156,39 @@ class Resolver:
                 oldest.waiting.popleft()(None)
         return self._names.setdefault(host, _CacheEntry())
 
-    def _start_lookup(self, host: str, name: _CacheEntry) -> None:
-        name.is_resolving = True
+    def _start_lookup(self, host: str, entry: _CacheEntry) -> None:
+        entry.is_resolving = True
         self._lookups_running += 1
         # Use a daemon thread instead of an executor. The interpreter waits for an executor's threads at exit,
         # and a lookup takes half a minute if DNS does not respond.
-        thread = threading.Thread(target=self._run_lookup, args=(host, name), daemon=True, name="resolve")
+        thread = threading.Thread(target=self._run_lookup, args=(host, entry), daemon=True, name="resolve")
         try:
             thread.start()
         except RuntimeError:  # the thread limit is reached, which counts as a failed lookup
-            self._loop.call_soon(self._finish_lookup, host, name, ())
+            self._loop.call_soon(self._finish_lookup, host, entry, ())
 
-    def _run_lookup(self, host: str, name: _CacheEntry) -> None:
+    def _run_lookup(self, host: str, entry: _CacheEntry) -> None:
         try:
             addresses = self._lookup(host, self._family)
         except (OSError, ValueError):
             addresses = ()
         if not self._loop.is_closed():
             try:
-                self._loop.call_soon_threadsafe(self._finish_lookup, host, name, addresses)
+                self._loop.call_soon_threadsafe(self._finish_lookup, host, entry, addresses)
             except RuntimeError:
                 return  # the daemon has exited and closed the loop in the meantime
 
-    def _finish_lookup(self, host: str, name: _CacheEntry, addresses: tuple[str, ...]) -> None:
+    def _finish_lookup(self, host: str, entry: _CacheEntry, addresses: tuple[str, ...]) -> None:
         self._lookups_running -= 1
-        name.is_resolving = False
+        entry.is_resolving = False
         if self._closed:
             return
-        if not addresses and not name.failed:
+        if not addresses and not entry.failed:
             self._on_failure(host)
-        name.failed = not addresses
+        entry.failed = not addresses
         # A name that no longer resolves keeps its last addresses, because the peer may still be reachable
         # there.
-        name.addresses = addresses or name.addresses
-        name.stale_at = self._clock() + (CACHE_TTL_S if addresses else RETRY_S)
-        while name.waiting:
-            name.waiting.popleft()(name.next_address())
+        entry.addresses = addresses or entry.addresses
+        entry.stale_at = self._clock() + (CACHE_TTL_S if addresses else RETRY_S)
+        while entry.waiting:
+            entry.waiting.popleft()(entry.next_address())

@@ -85,9 +85,9 @@ def salvage(path: Path) -> Salvage:
     # Unvisited pages either belong to `optional_records` or are descendants of a damaged page. Free pages
     # look the same but contain deleted rows, so unvisited pages can only be used if the freelist is intact.
     rows, unread = [*tree.rows], {*tree.unread}
-    others = set(range(_ROOT, pages.count + 1)) - tree.visited - (free or set())
+    unvisited = set(range(_ROOT, pages.count + 1)) - tree.visited - (free or set())
     if free is not None:
-        for number in sorted(others):
+        for number in sorted(unvisited):
             if (node := _read_node(pages, number)) is None:
                 continue
             is_missing = not tree.is_intact
@@ -98,8 +98,8 @@ def salvage(path: Path) -> Salvage:
                 unread.update(doubtful if is_missing else ())
             rows += [row for row in node.rows if len(row) != _COLUMNS or is_missing]
             if node.is_whole:
-                others.remove(number)
-    return Salvage(tuple(rows), len(unread | (others - pages.overflow)))
+                unvisited.remove(number)
+    return Salvage(tuple(rows), len(unread | (unvisited - pages.overflow)))
 
 
 class _Pages:
@@ -113,8 +113,8 @@ class _Pages:
         wal = path.with_name(f"{path.name}-wal")
         self._wal_pages = _committed_pages(wal.read_bytes(), self.size) if wal.exists() else {}
         self._header = self.get(1) if self.get(1).startswith(b"SQLite format 3\0") else b""
-        stated = min(_read_uint(self._header, 28), _PAGES_MAX)
-        self.count = max(len(self._content) // self.size, stated, *self._wal_pages)
+        declared_count = min(_read_uint(self._header, 28), _PAGES_MAX)
+        self.count = max(len(self._content) // self.size, declared_count, *self._wal_pages)
         self.overflow: set[int] = set()
         """The overflow pages that have been read as the continuation of a long row."""
 
@@ -205,18 +205,18 @@ def _read_node(pages: _Pages, number: int) -> _Node | None:
     page = pages.get(number)
     if not page:
         return None
-    stated = _parse(pages, page, is_interior=page[0] == _INTERIOR)
-    if stated.is_whole:
-        return stated
-    other = _parse(pages, page, is_interior=page[0] != _INTERIOR)
-    if other.is_whole:
-        return other
+    as_declared = _parse(pages, page, is_interior=page[0] == _INTERIOR)
+    if as_declared.is_whole:
+        return as_declared
+    as_other_type = _parse(pages, page, is_interior=page[0] != _INTERIOR)
+    if as_other_type.is_whole:
+        return as_other_type
     if page[0] not in {_INTERIOR, _LEAF}:
         return None
     if page[0] == _INTERIOR:
-        return stated
+        return as_declared
     # The cell count may be corrupt, so a cell that cannot be parsed is not necessarily a lost row.
-    return stated._replace(rows=[row for row in stated.rows if row])
+    return as_declared._replace(rows=[row for row in as_declared.rows if row])
 
 
 def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:

@@ -71,11 +71,11 @@ def move_state(data_dir: Path) -> Path:
             path.rename(pending / path.name)
         files.sync(pending)
         files.sync(data_dir)
-        kept = pending.rename(next(path for path in numbered if not path.exists()))
+        destination = pending.rename(next(path for path in numbered if not path.exists()))
         files.sync(data_dir)
     except OSError as error:
         raise _storage_error(data_dir, error) from error
-    return kept
+    return destination
 
 
 def _storage_error(data_dir: Path, error: OSError) -> StorageError:

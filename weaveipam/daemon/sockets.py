@@ -128,7 +128,7 @@ def listen_tcp(endpoint: Endpoint, *, allow_unassigned: bool = False) -> socket.
         raise ConfigError(f"cannot serve HTTP on {endpoint}: {why}") from error
 
 
-def reachable(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
+def reachable_endpoint(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
     """
     Returns the endpoint at which peers can reach a daemon that listens on `bound`.
 

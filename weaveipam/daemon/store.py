@@ -109,7 +109,7 @@ class Opened:
     """The number of unreadable commits at the end of the WAL, caused by a power failure or a bad disk."""
 
     @property
-    def cut(self) -> bool:
+    def has_unreadable_commits(self) -> bool:
         """Whether the WAL ends with at least one unreadable commit."""
         return self.unreadable_commits > 0
 
@@ -186,7 +186,7 @@ class Store:
                     )
                 except _DamagedError as error:
                     _set_aside(path, str(error))
-            set_aside = _replace(path)
+            set_aside = _install_replacement(path)
             connection, stored = _load(path, optional)
         except OtherReleaseError as error:
             raise OtherReleaseError(f"cannot open the store {path} ({error}): {_ADVICE_RELEASE}") from error
@@ -368,16 +368,16 @@ def _read(connection: sqlite3.Connection, optional: frozenset[str]) -> tuple[Rec
         ("user_version", _SCHEMA_VERSION),
         ("quick_check", b"ok"),
     ):
-        found = connection.execute(f"PRAGMA {pragma}").fetchone()[0]
-        if pragma == "user_version" and found > _SCHEMA_VERSION:
-            raise OtherReleaseError(f"version {found} of its table; this release reads {_SCHEMA_VERSION}")
-        if found != expected:
-            raise _DamagedError(f"{pragma} is {found!r} and should be {expected!r}")
+        value = connection.execute(f"PRAGMA {pragma}").fetchone()[0]
+        if pragma == "user_version" and value > _SCHEMA_VERSION:
+            raise OtherReleaseError(f"version {value} of its table; this release reads {_SCHEMA_VERSION}")
+        if value != expected:
+            raise _DamagedError(f"{pragma} is {value!r} and should be {expected!r}")
     # An open cursor would keep a damaged database open after its connection was closed.
     with closing(connection.execute("SELECT kind, key, value FROM records ORDER BY kind, key")) as rows:
-        records = [_decoded(*row) for row in rows]
-    if more := list(_read_optional(connection, optional, identity_text(records))):
-        records = sorted((*records, *more), key=lambda record: record.record_key)
+        records = [_decode_row(*row) for row in rows]
+    if optional_records := list(_read_optional(connection, optional, identity_text(records))):
+        records = sorted((*records, *optional_records), key=lambda record: record.record_key)
     # Check that the file is writable now, instead of failing at the first write.
     connection.execute("BEGIN IMMEDIATE")
     connection.execute("ROLLBACK")
@@ -392,7 +392,7 @@ def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identi
     rows = connection.execute("SELECT kind, key, value, identity FROM optional_records").fetchall()
     for kind, key, value, owner in rows:
         try:
-            record = _decoded(kind, key, value)
+            record = _decode_row(kind, key, value)
         except OtherReleaseError:
             if kind in kinds:
                 raise
@@ -401,7 +401,7 @@ def _read_optional(connection: sqlite3.Connection, known: frozenset[str], identi
             yield record
 
 
-def _decoded(kind: object, key: object, value: object) -> Record:
+def _decode_row(kind: object, key: object, value: object) -> Record:
     """Decodes the record in a row and verifies its key. Raises _DamagedError or OtherReleaseError."""
     try:
         record = decode_record(value if type(value) is bytes else b"")
@@ -450,10 +450,10 @@ def _count_unreadable_commits(path: Path, connection: sqlite3.Connection) -> int
 
 def _create(path: Path, records: Sequence[Record] = ()) -> None:
     """Atomically creates a store at `path` that contains `records`."""
-    fresh = path.with_name(path.name + ".new")
+    temporary = path.with_name(path.name + ".new")
     for suffix in _SIDE_FILES:
-        fresh.with_name(fresh.name + suffix).unlink(missing_ok=True)
-    connection = _connect(fresh)
+        temporary.with_name(temporary.name + suffix).unlink(missing_ok=True)
+    connection = _connect(temporary)
     try:
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute(f"PRAGMA application_id = {_APPLICATION_ID}")
@@ -471,8 +471,8 @@ def _create(path: Path, records: Sequence[Record] = ()) -> None:
         connection.execute("PRAGMA wal_checkpoint")  # `close` would ignore a full disk, and leave the WAL
     finally:
         connection.close()
-    files.sync(fresh)
-    fresh.rename(path)
+    files.sync(temporary)
+    temporary.rename(path)
     files.sync(path.parent)
 
 
@@ -499,21 +499,21 @@ def _set_aside(path: Path, cause: str) -> None:
     Writes the replacement for a damaged database next to it, and then renames the damaged database.
 
     The rename is the commit point. If the daemon crashes before it, the next start repeats the recovery. If
-    the daemon crashes after it, `_replace` finds the replacement.
+    the daemon crashes after it, `_install_replacement` finds the replacement.
     """
     recovery, number = recover(salvage(path)), _unused_number(path)
-    aside = path.with_name(f"{path.name}{CORRUPT_INFIX}{number}")
+    damaged_store = path.with_name(f"{path.name}{CORRUPT_INFIX}{number}")
     for outdated in path.parent.glob(f"{path.name}{_RECOVERED}*"):
         outdated.unlink()
     _create(path.with_name(f"{path.name}{_RECOVERED}{number}"), recovery.records)
     allocations = sum(isinstance(record, Leased) for record in recovery.records)
-    write_summary(aside, Damage(cause, recovery.intact, allocations, recovery.lost))
+    write_summary(damaged_store, Damage(cause, recovery.intact, allocations, recovery.lost))
     # Rename the database before its side files, so that it is never left in place without its WAL.
-    path.rename(aside)
+    path.rename(damaged_store)
     files.sync(path.parent)
 
 
-def _replace(path: Path) -> Path | None:
+def _install_replacement(path: Path) -> Path | None:
     """
     Installs the recovered store, or else an empty store, in place of a missing database.
 
@@ -523,26 +523,28 @@ def _replace(path: Path) -> Path | None:
     prefix = path.name + _RECOVERED
     numbers = (file.name.removeprefix(prefix) for file in path.parent.glob(f"{prefix}*"))
     recovered = next(filter(str.isdigit, numbers), None)
-    aside = path.with_name(f"{path.name}{CORRUPT_INFIX}{recovered or _unused_number(path)}")
+    damaged_store = path.with_name(f"{path.name}{CORRUPT_INFIX}{recovered or _unused_number(path)}")
     side_files = files_of(path)
     for file in side_files:
-        file.rename(file.with_name(aside.name + file.name.removeprefix(path.name)))
+        file.rename(file.with_name(damaged_store.name + file.name.removeprefix(path.name)))
     files.sync(path.parent)  # the old WAL must never be applied to the new database
     if recovered is None:
         if side_files:
-            write_summary(aside, Damage("the database is missing, and only its journal is there", 0, 0, None))
+            write_summary(
+                damaged_store, Damage("the database is missing, and only its journal is there", 0, 0, None)
+            )
         _create(path)
-        return aside if side_files else None
+        return damaged_store if side_files else None
     path.with_name(prefix + recovered).rename(path)
     files.sync(path.parent)
-    return aside
+    return damaged_store
 
 
 def _unused_number(path: Path) -> int:
     """Returns the lowest sequence number that no damaged store next to `path` uses."""
-    taken = [file.name for file in path.parent.iterdir() if file.suffix != SUMMARY_SUFFIX]
+    file_names = [file.name for file in path.parent.iterdir() if file.suffix != SUMMARY_SUFFIX]
     number = 1
-    while any(name.startswith(f"{path.name}{CORRUPT_INFIX}{number}") for name in taken):
+    while any(name.startswith(f"{path.name}{CORRUPT_INFIX}{number}") for name in file_names):
         number += 1
     return number
 

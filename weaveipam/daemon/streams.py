@@ -142,7 +142,7 @@ class _Outgoing:
         self._queue: deque[bytes] = deque()
         self.queue_bytes = 0
         """The total size of the queued packets. It is no longer updated once `ended` is true."""
-        self._something_to_send = asyncio.Event()
+        self._has_work = asyncio.Event()
         self._finishing = False
         self.busy = False
         """Whether a packet is being sent or is queued."""
@@ -165,12 +165,12 @@ class _Outgoing:
         ):
             self.queue_bytes -= len(self._queue.popleft())
             self._counters["dropped.stream-queue-full"] += 1
-        self._something_to_send.set()
+        self._has_work.set()
 
     def finish(self) -> None:
         """Closes the connection after the queued packets have been sent."""
         self._finishing = True
-        self._something_to_send.set()
+        self._has_work.set()
 
     async def _run(self) -> None:
         """Sends the queued packets, connecting as needed, until the connection is idle or fails."""
@@ -208,10 +208,10 @@ class _Outgoing:
         """Waits for a packet to send. Returns False after the idle timeout, or once `finish` is complete."""
         if not self._queue and not self._finishing:
             self.busy = False
-            self._something_to_send.clear()
+            self._has_work.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(self._limits.idle_s):
-                    await self._something_to_send.wait()
+                    await self._has_work.wait()
         return bool(self._queue)
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -157,10 +157,10 @@ class Transport:
 async def _resolve_bind(bind: Endpoint) -> tuple[socket.AddressFamily, str]:
     loop = asyncio.get_running_loop()
     try:
-        found = await loop.getaddrinfo(bind.host, bind.port, type=socket.SOCK_DGRAM)
+        address_infos = await loop.getaddrinfo(bind.host, bind.port, type=socket.SOCK_DGRAM)
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot listen on {bind}: {bind.host!r} is not an address of this host") from error
-    family, _, _, _, address = found[0]
+    family, _, _, _, address = address_infos[0]
     return socket.AddressFamily(family), str(address[0])
 
 

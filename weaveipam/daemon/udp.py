@@ -226,15 +226,15 @@ class Datagrams:
 
         Returns whether there were any.
         """
-        found = False
+        has_errors = False
         while True:
             try:
                 self._stream.exception  # noqa: B018 - reading this property raises a queued error
             except OSError as error:
                 self._count_error(error)
-                found = True
+                has_errors = True
             else:
-                return found
+                return has_errors
 
     def _count_error(self, error: OSError | ValueError) -> None:
         number = error.errno if isinstance(error, OSError) else None

@@ -111,7 +111,7 @@ async def check_findings(cluster: ServiceCluster) -> None:
     # The daemon runs without --kubernetes, so the test runs that part of its check.
     async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
         pending = await service_check.read_pending(client)
-    findings = service_check.findings(ControllerState(leads_s=60), pending, "kube-system")
+    findings = service_check.findings(ControllerState(leader_age_s=60), pending, "kube-system")
     services = [Service(reduce_service(item)) for item in await cluster.items(SERVICES)]
     waiting = ["/".join(it.key) for it in services if it.is_load_balancer and not it.addresses]
     assert sorted(name for finding in findings for name in finding.services) == sorted(waiting)

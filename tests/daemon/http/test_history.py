@@ -11,7 +11,7 @@ from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.remote import MemberResponse, MemberResponses, SilentMember
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.history import gaps, parse_logged_address
+from weaveipam.daemon.http.history import find_gaps, parse_logged_address
 
 
 @pytest.mark.parametrize(
@@ -43,9 +43,9 @@ def test_each_gap_has_its_own_reason() -> None:
     replies = MemberResponses(answers, (SilentMember(Peer("down", 1), MemberState.DEAD, 5),))
     members = MemberList((), (Removal(1, Peer("gone", 1)), Removal(2, Peer("old", 1))))
 
-    found = gaps(GetHistory("web", start=200), replies, members)
+    found = find_gaps(GetHistory("web", start=200), replies, members)
 
     assert [("unanswered", ["down"]), ("departed", ["gone"]), ("not-recorded", ["new"])] == [
         (gap["reason"], gap["nodes"]) for gap in found
     ]
-    assert [] == gaps(GetHistory("web", start=300), MemberResponses(answers, ()), MemberList(()))
+    assert [] == find_gaps(GetHistory("web", start=300), MemberResponses(answers, ()), MemberList(()))

@@ -12,9 +12,9 @@ from weaveipam.core.protocol.requests.status import FormationStatus, UnformedPee
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.formation import (
     ALONE_S,
-    COMPLETE_S,
+    FOUNDER_READ_S,
+    MISSING_PODS_WAIT_S,
     PAUSE_S,
-    READ_S,
     RETRY_S,
     REVIEW_S,
     CountAgents,
@@ -76,7 +76,7 @@ def test_the_first_forms_once_all_have_answered() -> None:
     place = Place(Entry("1"))
     assert isinstance(place.next(), Pause)
     assert {THERE} == set(place.formation.endpoints(place.node))
-    assert BOTH[:1] == place.formation.silent
+    assert BOTH[:1] == place.formation.awaited
     place.answer(place.node.now + 0.1)
 
     assert Entry("1", str(ME)) == place.write(0.2)
@@ -96,8 +96,8 @@ def test_an_answer_from_before_the_object_was_read_does_not_count() -> None:
     place.answer(place.node.now - 0.1)
 
     assert isinstance(place.next(), Pause)
-    place.answer(place.node.now + READ_S - 0.1)
-    assert isinstance(place.next(READ_S), Pause), "the object was read again"
+    place.answer(place.node.now + FOUNDER_READ_S - 0.1)
+    assert isinstance(place.next(FOUNDER_READ_S), Pause), "the object was read again"
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_daemons_without_an_address_are_awaited_for_a_while(wanted: int | None) 
     place.answer(place.node.now + 1000)
 
     assert isinstance(place.next(), Pause)
-    assert isinstance(place.next(COMPLETE_S - 1), Pause)
+    assert isinstance(place.next(MISSING_PODS_WAIT_S - 1), Pause)
     assert isinstance(place.next(2), WriteEntry)
 
 
@@ -171,9 +171,9 @@ def test_after_an_earlier_cluster_nobody_is_passed_over() -> None:
     place.next()
     place.answer(100.1)
 
-    assert isinstance(place.next(COMPLETE_S + 1), Pause)
+    assert isinstance(place.next(MISSING_PODS_WAIT_S + 1), Pause)
     place.answer(1e9)
-    assert isinstance(place.next(COMPLETE_S + 1), Pause)
+    assert isinstance(place.next(MISSING_PODS_WAIT_S + 1), Pause)
     place.wanted = 2
     assert Entry("1", str(ME), "", CLUSTER) == place.write(2.0)
 

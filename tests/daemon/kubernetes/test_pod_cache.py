@@ -18,7 +18,13 @@ from aiohttp.test_utils import RawTestServer
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL, LAST_APPLIED, MIRRORED, PAUSE_S, PodCache
+from weaveipam.daemon.kubernetes.pod_cache import (
+    DAEMON_LABEL,
+    LAST_APPLIED,
+    MIRROR_ANNOTATION,
+    PAUSE_S,
+    PodCache,
+)
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
 from weaveipam.kube.watch import Changes
@@ -77,7 +83,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
         assert "gold" == found.namespace.labels["tier"]
         assert not found.pod.has_stable_name
 
-        await client.create(PODS, pod("static", annotations={MIRRORED: "of-the-kubelet"}), "shop")
+        await client.create(PODS, pod("static", annotations={MIRROR_ANNOTATION: "of-the-kubelet"}), "shop")
         await client.create(PODS, pod("elsewhere", node="node-2"), "shop")
         await until(lambda: len(directory.pods()) == 2)
         assert {"web", "static"} == {each.name for each in await directory.list_pods()}

@@ -76,7 +76,7 @@ def test_who_answered_a_moment_ago_is_not_named() -> None:
     formation.agents_listed((*AGENTS, third))
     formation.next_step(heard)
 
-    assert (AGENTS[1], third) == formation.silent
+    assert (AGENTS[1], third) == formation.awaited
     assert "waiting for node-3 (192.0.2.3:1) to report" in why_waiting(formation, heard, "kube-system")
 
 

@@ -58,7 +58,7 @@ from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_rep
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.http.scopes import SCOPE, ForbiddenError, Scope
 from weaveipam.daemon.http.tls import Certificate, TlsServer
-from weaveipam.daemon.http.tokens import PER_DAEMON, UNKNOWN, Tokens
+from weaveipam.daemon.http.tokens import PER_DAEMON_HINT, UNKNOWN_REASON, Tokens
 from weaveipam.daemon.http.tokens import routes as token_routes
 from weaveipam.daemon.http.web_ui import Login
 from weaveipam.daemon.http.web_ui import routes as page_routes
@@ -313,14 +313,14 @@ class _Handlers:
 
     async def allocate(self, request: web.Request, query: Fields) -> web.Response:
         wait_s, dry_run = query["wait"], query["dry_run"]
-        wanted = schema.allocate_request(parse_body(await request.read()))
-        return await reply(await self.ask(replace(wanted, wait_s=wait_s, dry_run=dry_run)))
+        allocation_request = schema.allocate_request(parse_body(await request.read()))
+        return await reply(await self.ask(replace(allocation_request, wait_s=wait_s, dry_run=dry_run)))
 
     async def release(self, request: web.Request, query: Fields) -> web.Response:
-        released = schema.release_request(
+        release_request = schema.release_request(
             request.match_info.get("key"), query.get("address"), query.get("network")
         )
-        return await reply(await self.ask(released))
+        return await reply(await self.ask(release_request))
 
     async def lookup(self, request: web.Request, query: Fields) -> web.Response:
         network = query.get("network")
@@ -438,19 +438,19 @@ def _authorization(
         bearer = tokens.find(secret) if tokens and scheme == "Bearer" else None
         # Everyone else may only read, unless a named token in the header lists pools.
         SCOPE.set(Scope(bearer.pools if bearer else ()))
-        if tokens and (named := bearer or login.token_of(request)):
+        if tokens and (named_token := bearer or login.token_of(request)):
             assert isinstance(request.protocol, Connection), "`serve` makes no other connections"
-            with tokens.using(named, request.protocol.end):
-                return await tokens.audit(named.name, request, handler(request))
+            with tokens.using(named_token, request.protocol.end):
+                return await tokens.audit(named_token.name, request, handler(request))
         if (public() and request.path in _PUBLIC) or login.admits(request):
             return await handler(request)
         if login.wants_sign_in_form(request):
             return login.form()
         detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
         if header:
-            detail = f"the token is wrong or revoked. {PER_DAEMON}; {detail}"
+            detail = f"the token is wrong or revoked. {PER_DAEMON_HINT}; {detail}"
             if tokens is not None:
-                tokens.note_rejected(request, UNKNOWN)
+                tokens.note_rejected(request, UNKNOWN_REASON)
         document = responses.Refusal(type="unauthorized", title="Unauthorized", status=401, detail=detail)
         return problem_reply(document, {"WWW-Authenticate": "Bearer"})
 

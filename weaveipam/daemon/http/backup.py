@@ -33,7 +33,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.name_store import NameList, NameStore
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.cluster import PAGE, unanswered_of
+from weaveipam.daemon.http.cluster import PAGE, unanswered_members
 from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -43,7 +43,7 @@ from weaveipam.daemon.paging import yield_to_clients
 
 def routes(ask: Ask) -> list[web.RouteDef]:
     """Returns the routes `/v1/cluster/restore` and `/v1/cluster/replicas`."""
-    return routes_of(restore_allocations=partial(_restore, ask), list_replicas=partial(_replicas, ask))
+    return routes_of(restore_allocations=partial(_restore, ask), list_replicas=partial(_list_replicas, ask))
 
 
 async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Response:
@@ -51,7 +51,7 @@ async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Respon
     if documents and not params["node"]:
         params.reject("node", "specify the member that gets the allocations")
     claims = Claims(
-        tuple(json.dumps(each).encode() for each in documents), params["dry_run"], params["release"]
+        tuple(json.dumps(document).encode() for document in documents), params["dry_run"], params["release"]
     )
     names = (params["node"],) if params["node"] else ()
     replies = await expect_response(ask, AskMembers(claims, names, params["wait"]), MemberResponses)
@@ -62,18 +62,18 @@ async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Respon
         for index, refusal in enumerate(reply.response.refusals)
         if refusal is not None
     ]
-    return as_json(responses.Restored(refused=refused, unanswered=unanswered_of(replies)))
+    return as_json(responses.Restored(refused=refused, unanswered=unanswered_members(replies)))
 
 
-async def _replicas(ask: Ask, _request: web.Request, params: Fields) -> web.StreamResponse:
+async def _list_replicas(ask: Ask, _request: web.Request, params: Fields) -> web.StreamResponse:
     # Each holder may have missed some updates, so their copies are merged, in chunks to let other clients
     # run.
     node, merged = params["node"], NameStore()
     for _ in merged.merge(await _fetch_from_quorum(ask, node, params["wait"]), PAGE):
         await yield_to_clients()
-    kept = [record.kept for record in merged.snapshot().names if record.kept is not None]
+    allocations = [record.kept for record in merged.snapshot().names if record.kept is not None]
     return long_reply(
-        kept,
+        allocations,
         lambda chunk: [allocation_document(allocation, node=Peer(node, 0)) for allocation in chunk],
     )
 
@@ -98,10 +98,12 @@ async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[Nam
         members = (await expect_response(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)
     lists = await asyncio.gather(*(_fetch_from_holder(ask, peer, node, wait_s) for peer in holders))
-    found = {peer: each for peer, each in zip(holders, lists, strict=True) if each is not None}
-    if found and (len(found) == len(holders) if needs_all else RULES.is_majority(electors, found)):
-        return list(found.values())
-    missing = listed([peer.name for peer in holders if peer not in found] or [node])
+    copies = {
+        peer: name_list for peer, name_list in zip(holders, lists, strict=True) if name_list is not None
+    }
+    if copies and (len(copies) == len(holders) if needs_all else RULES.is_majority(electors, copies)):
+        return list(copies.values())
+    missing = listed([peer.name for peer in holders if peer not in copies] or [node])
     detail = (
         f"too few of the members that store the replicas of {node} have responded. Start or upgrade {missing}"
     )

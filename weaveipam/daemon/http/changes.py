@@ -39,21 +39,21 @@ POOL_CHANGES: web.AppKey[RecentPools] = web.AppKey("pool changes", RecentPools)
 
 def routes(ask: Ask) -> list[web.RouteDef]:
     """Returns the routes `/v1/changes` and `/v1/changes/pools`."""
-    return routes_of(follow_allocations=_changes, follow_pools=partial(_pool_changes, ask))
+    return routes_of(follow_allocations=_get_allocation_changes, follow_pools=partial(_get_pool_changes, ask))
 
 
-async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Response:
+async def _get_pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Response:
     """Responds with the pools that changed after the client's position, or all pools if it is invalid."""
-    after, recent = query["after"], request.app[POOL_CHANGES]
+    after, feed = query["after"], request.app[POOL_CHANGES]
     while True:
         # Read the position first, so that a change during this request appears in the next response.
-        last = recent.position()
-        page = recent.after(after or last, RETAINED_MAX)
+        last = feed.position()
+        page = feed.after(after or last, RETAINED_MAX)
         names = None if page is None else {name for name in page[0] if not is_automatic_name(name)}
         status = await ask(GetStatus(None if names is None else tuple(names)))
         if not isinstance(status, Status):
             return await reply(status)
-        if recent.after(last, 0) is not None:  # if the feed was reset meanwhile, any pool may have changed
+        if feed.after(last, 0) is not None:  # if the feed was reset meanwhile, any pool may have changed
             break
     deleted = sorted(names - {use.pool.name for use in status.pools}) if names else []
     envelope: responses.PoolChanges = {
@@ -66,15 +66,15 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
     return long_reply(status.pools, pool_documents, envelope)
 
 
-async def _changes(request: web.Request, query: Fields) -> web.Response:
+async def _get_allocation_changes(request: web.Request, query: Fields) -> web.Response:
     """Responds with the changes after the client's position, and waits for one if there are none yet."""
-    wait_s, after, recent = query["wait"], query["after"], request.app[CHANGES]
+    wait_s, after, feed = query["wait"], query["after"], request.app[CHANGES]
     if after:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
-                while after == recent.position() and not recent.ended:
+                while after == feed.position() and not feed.ended:
                     await request.app[WAIT_FOR_BATCH]()
-    page = recent.after(after or recent.position(), PAGE)
+    page = feed.after(after or feed.position(), PAGE)
     if page is None:
         detail = (
             f"the changes after {after} are no longer known: the daemon has restarted, or too many have"
@@ -82,9 +82,9 @@ async def _changes(request: web.Request, query: Fields) -> web.Response:
         )
         return await reply(Refusal(Reason.CONFLICT, detail))
     changes, last = page
-    if recent.ended and not changes:
+    if feed.ended and not changes:
         return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
-    more = last != recent.position()
+    more = last != feed.position()
     return as_json(responses.AllocationChanges(changes=[*map(_document, changes)], last=last, more=more))
 
 

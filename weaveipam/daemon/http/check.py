@@ -52,6 +52,8 @@ def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:
     # `SILENT_KINDS` are the kinds of problems that the node reports for unreachable members.
     kind = next((problem.kind for problem in check.problems if problem.kind in SILENT_KINDS), OWNER_AWAY)
     replaced = SILENT_KINDS if any(finding.kind == NO_ANSWER for finding in findings) else ()
-    found = (Problem(kind if each.kind == NO_ANSWER else each.kind, each.detail) for each in findings)
-    own = [problem for problem in check.problems if problem.kind not in replaced]
-    return Check((*without_explained(found, own), *own))
+    cluster_problems = (
+        Problem(kind if finding.kind == NO_ANSWER else finding.kind, finding.detail) for finding in findings
+    )
+    own_problems = [problem for problem in check.problems if problem.kind not in replaced]
+    return Check((*without_explained(cluster_problems, own_problems), *own_problems))

@@ -46,7 +46,7 @@ from weaveipam.daemon.http.documents import (
     time_text,
 )
 from weaveipam.daemon.http.fields import Fields
-from weaveipam.daemon.http.history import gaps, parse_logged_address, why_empty
+from weaveipam.daemon.http.history import find_gaps, parse_logged_address, why_empty
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response, long_reply, reply
 from weaveipam.daemon.network_check import inspect_members, new_inspection
@@ -80,20 +80,24 @@ class _Handlers:
 
     async def lookup(self, request: web.Request, params: Fields) -> web.Response:
         """Looks up an address, a key or a pod on all members that may have it."""
-        wanted = schema.lookup_request(request.match_info["subject"], params.get("network"))
-        local = await self.ask(wanted)
-        if wanted.address is not None:
-            query = GetAllocations(address=wanted.address, network=wanted.network)
+        lookup_request = schema.lookup_request(request.match_info["subject"], params.get("network"))
+        local = await self.ask(lookup_request)
+        if lookup_request.address is not None:
+            query = GetAllocations(address=lookup_request.address, network=lookup_request.network)
             if not isinstance(local, LookupResult):
                 return await reply(local)  # the address is in no pool
         else:
-            query = GetAllocations(key=wanted.key, network=params.get("network"))
+            query = GetAllocations(key=lookup_request.key, network=params.get("network"))
             if not isinstance(local, LookupResult):
                 local = LookupResult(None, None, None)
         finding = finding_document(local, datetime.now(UTC))
-        replies = await self._members(AskMembers(query, wait_s=params["wait"]))
-        found = [document for response in replies.responses for document in _allocation_documents(response)]
-        return as_json(responses.ClusterFinding(**finding, found=found, unanswered=unanswered_of(replies)))
+        replies = await self._ask_members(AskMembers(query, wait_s=params["wait"]))
+        allocations = [
+            document for response in replies.responses for document in _allocation_documents(response)
+        ]
+        return as_json(
+            responses.ClusterFinding(**finding, found=allocations, unanswered=unanswered_members(replies))
+        )
 
     async def history(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the merged allocation history of all members."""
@@ -108,7 +112,7 @@ class _Handlers:
             ((await expect_response(self.ask, GetStatus(()), Status)).peer.name,) if params["local"] else ()
         )
         results = await asyncio.gather(
-            *(self._members(AskMembers(q, names, params["wait"])) for q in queries)
+            *(self._ask_members(AskMembers(q, names, params["wait"])) for q in queries)
         )
         members = None if names else await expect_response(self.ask, GetMembers(), MemberList)
         for query, replies in zip(queries, results, strict=True):
@@ -122,18 +126,20 @@ class _Handlers:
     async def release(self, request: web.Request, params: Fields) -> web.Response:
         """Releases an allocation on one member, by key or by address."""
         node = params["node"]
-        wanted = schema.release_request(
+        release_request = schema.release_request(
             request.match_info.get("key"), params.get("address"), params.get("network")
         )
-        return as_json(released_document(await self._members(AskMembers(wanted, (node,), params["wait"]))))
+        return as_json(
+            released_document(await self._ask_members(AskMembers(release_request, (node,), params["wait"])))
+        )
 
     async def allocations(self, request: web.Request, params: Fields) -> web.StreamResponse:
         """Streams the allocations of all members to the client while it fetches them page by page."""
         query = replace(schema.list_request(params.values), limit=PAGE)
         if query.pool is not None:
             await expect_response(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
-        peers, unanswered = await self._peers(params["node"], everywhere="range" not in params)
-        pages = self._pages(peers, query, params["wait"])
+        peers, unanswered = await self._choose_peers(params["node"], everywhere="range" not in params)
+        pages = self._fetch_pages(peers, query, params["wait"])
         # Fetch the first page before the response starts, so that an unknown member can still be rejected.
         replies: MemberResponses | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
@@ -141,7 +147,7 @@ class _Handlers:
         await response.write(b'{"allocations": [')
         separator = b""
         while replies is not None:
-            unanswered += unanswered_of(replies)
+            unanswered += unanswered_members(replies)
             page = [document for member in replies.responses for document in _allocation_documents(member)]
             if search := params["search"]:
                 page = [document for document in page if _matches_search(document, search.casefold())]
@@ -158,7 +164,7 @@ class _Handlers:
     async def pools(self, _request: web.Request, params: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
         local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
-        replies = await self._members(AskMembers(GetReport(), wait_s=params["wait"]))
+        replies = await self._ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
         for response in replies.responses:
             if isinstance(response.response, MemberReport):
@@ -170,7 +176,7 @@ class _Handlers:
             lambda chunk: [
                 _pool_document(count, owners.get((count.pool, count.family), [])) for count in chunk
             ],
-            responses.ClusterPools(pools=[], unanswered=unanswered_of(replies)),
+            responses.ClusterPools(pools=[], unanswered=unanswered_members(replies)),
         )
 
     async def check(self, request: web.Request, params: Fields) -> web.Response:
@@ -187,12 +193,14 @@ class _Handlers:
 
         async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
             peers: list[Peer] = []
-            if query.address is None:  # for an address, `_pages` queries its owner instead
+            if query.address is None:  # for an address, `_fetch_pages` queries its owner instead
                 # Without a query, no member is contacted, so all of them are listed as `silent`.
-                members = (await self._members(AskMembers(None))).silent
+                members = (await self._ask_members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
-                yield MemberResponses((), tuple(each for each in members if each.state > MemberState.SUSPECT))
-            async for page in self._pages(peers, replace(query, limit=PAGE), params["wait"]):
+                yield MemberResponses(
+                    (), tuple(member for member in members if member.state > MemberState.SUSPECT)
+                )
+            async for page in self._fetch_pages(peers, replace(query, limit=PAGE), params["wait"]):
                 yield page
 
         findings = await request.app.get(AUDIT, audit_nothing)(read)
@@ -212,12 +220,14 @@ class _Handlers:
             for response in replies.responses
             if isinstance(report := response.response, MemberReport)
         ]
-        found = [*map(_finding_to_json, findings)]
+        documents = [*map(_finding_to_json, findings)]
         return as_json(
-            responses.ClusterCheck(members=members, unanswered=unanswered_of(replies), findings=found)
+            responses.ClusterCheck(
+                members=members, unanswered=unanswered_members(replies), findings=documents
+            )
         )
 
-    async def _peers(
+    async def _choose_peers(
         self, node: str | None, *, everywhere: bool
     ) -> tuple[list[Peer], list[responses.SilentMember]]:
         """
@@ -230,15 +240,15 @@ class _Handlers:
         if node is not None:
             return [Peer(node, 0)], []  # members are addressed by name, so the incarnation is ignored
         if not everywhere:
-            return [], []  # `_pages` then queries the owners of the range
+            return [], []  # `_fetch_pages` then queries the owners of the range
         # Without a query, no member is contacted, so all of them are listed as `silent`.
-        listed = (await self._members(AskMembers(None))).silent
-        reachable = [member.peer for member in listed if member.state <= MemberState.SUSPECT]
+        members = (await self._ask_members(AskMembers(None))).silent
+        reachable = [member.peer for member in members if member.state <= MemberState.SUSPECT]
         return reachable, [
-            _silent_document(member) for member in listed if member.state > MemberState.SUSPECT
+            _silent_document(member) for member in members if member.state > MemberState.SUSPECT
         ]
 
-    async def _pages(
+    async def _fetch_pages(
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
     ) -> AsyncIterator[MemberResponses]:
         """
@@ -246,52 +256,54 @@ class _Handlers:
 
         If `peers` is empty, it queries the members that may have allocations in the query's range.
         """
-        async for first in self._first_pages(peers, query, wait_s):
+        async for first in self._fetch_first_pages(peers, query, wait_s):
             yield first
             for response in first.responses:
-                async for later in self._later_pages(response, query, wait_s):
+                async for later in self._fetch_later_pages(response, query, wait_s):
                     yield later
 
-    async def _first_pages(
+    async def _fetch_first_pages(
         self, peers: Sequence[Peer], query: GetAllocations, wait_s: float
     ) -> AsyncIterator[MemberResponses]:
         """Yields each member's first page. The requests run concurrently, so that delays do not add up."""
         if len(peers) <= 1:  # with a single query, a refusal can be returned to the client as it is
-            yield await self._members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
+            yield await self._ask_members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
             return
         for start in range(0, len(peers), CONCURRENT_MEMBERS_MAX):
             chunk = peers[start : start + CONCURRENT_MEMBERS_MAX]
-            for page in await asyncio.gather(*(self._page(peer, query, wait_s) for peer in chunk)):
+            for page in await asyncio.gather(*(self._fetch_page(peer, query, wait_s) for peer in chunk)):
                 yield page
 
-    async def _later_pages(
+    async def _fetch_later_pages(
         self, response: MemberResponse, query: GetAllocations, wait_s: float
     ) -> AsyncIterator[MemberResponses]:
         """Yields the pages that follow a member's first page."""
         while isinstance(response.response, Allocations) and response.response.more:
             last = response.response.allocations[-1]
-            replies = await self._page(response.peer, replace(query, after=(last.network, last.key)), wait_s)
+            replies = await self._fetch_page(
+                response.peer, replace(query, after=(last.network, last.key)), wait_s
+            )
             yield replies
             if not replies.responses:
                 return
             response = replies.responses[0]
 
-    async def _page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberResponses:
+    async def _fetch_page(self, peer: Peer, query: GetAllocations, wait_s: float) -> MemberResponses:
         """Fetches one page from a member. A local refusal is returned as that member's response."""
         try:
-            return await self._members(AskMembers(query, (peer.name,), wait_s))
+            return await self._ask_members(AskMembers(query, (peer.name,), wait_s))
         except NodeRefusalError as error:
             refused = Refused(error.refusal.reason.value, error.refusal.detail)
             return MemberResponses((MemberResponse(peer, refused),), ())
 
-    async def _members(self, request: AskMembers) -> MemberResponses:
+    async def _ask_members(self, request: AskMembers) -> MemberResponses:
         return await expect_response(self.ask, request, MemberResponses)
 
 
 def released_document(replies: MemberResponses) -> responses.ClusterReleased:
     """Builds the response to a release request from the responses of the members."""
     released = [document for response in replies.responses for document in _allocation_documents(response)]
-    return {"released": released, "unanswered": unanswered_of(replies)}
+    return {"released": released, "unanswered": unanswered_members(replies)}
 
 
 def _allocation_documents(response: MemberResponse) -> Iterator[responses.Allocation]:
@@ -299,13 +311,13 @@ def _allocation_documents(response: MemberResponse) -> Iterator[responses.Alloca
     now = datetime.now(UTC)
     match response.response:
         case Allocations(allocations, left_s):
-            ends = left_s or (None,) * len(allocations)
+            lifetimes = left_s or (None,) * len(allocations)
         case Released(allocations):
-            ends = (None,) * len(allocations)
+            lifetimes = (None,) * len(allocations)
         case _:
             return
-    for allocation, each_s in zip(allocations, ends, strict=True):
-        yield allocation_document(allocation, each_s, now, response.peer)
+    for allocation, lifetime_s in zip(allocations, lifetimes, strict=True):
+        yield allocation_document(allocation, lifetime_s, now, response.peer)
 
 
 def _matches_search(allocation: responses.Allocation, text: str) -> bool:
@@ -326,8 +338,10 @@ def _history_document(
     Each member returns at most `ENDED_MAX` ended allocations. The merged list is truncated to the same
     number, because beyond that point, entries of some members could be missing.
     """
-    found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
-    entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
+    histories = {
+        member.peer: member.response for member in replies.responses if isinstance(member.response, History)
+    }
+    entries = [(entry, peer) for peer, history in histories.items() for entry in history.entries]
     entries.sort(key=lambda pair: (pair[0].until or FOREVER, pair[0].allocation.since), reverse=True)
     # Allocations that still exist do not count towards the limit.
     count = ENDED_MAX + sum(entry.until is None for entry, _ in entries)
@@ -340,16 +354,18 @@ def _history_document(
             }
             for entry, peer in entries[:count]
         ],
-        "more": len(entries) > count or any(history.more for history in found.values()),
-        "members": [{**identity(peer), "since": time_text(each.since)} for peer, each in found.items()],
-        "unanswered": unanswered_of(replies),
+        "more": len(entries) > count or any(history.more for history in histories.values()),
+        "members": [
+            {**identity(peer), "since": time_text(history.since)} for peer, history in histories.items()
+        ],
+        "unanswered": unanswered_members(replies),
         "address": format_address(*query.address) if query.address else None,
-        "gaps": gaps(query, replies, members),
+        "gaps": find_gaps(query, replies, members),
         "why_empty": None,
     }
 
 
-def _pool_document(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
+def _pool_document(total: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
     """Returns the usage of a pool in one family, in total and for each member that has responded."""
     owned = sum(count.owned for _, count in owners)
     used = sum(count.used for _, count in owners)
@@ -367,15 +383,15 @@ def _pool_document(whole: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -
         for peer, count in owners
     ]
     return {
-        "name": whole.pool,
-        "family": int(whole.family),
-        "size": whole.size,
-        "reserved": whole.reserved,
+        "name": total.pool,
+        "family": int(total.family),
+        "size": total.size,
+        "reserved": total.reserved,
         "used": used,
         "cooling": cooling,
         "free": free,
         "set_apart": owned - used - cooling - free,
-        "unreachable": max(0, whole.size - owned),  # two members can both count addresses in transit
+        "unreachable": max(0, total.size - owned),  # two members can both count addresses in transit
         "nodes": nodes,
     }
 
@@ -430,7 +446,7 @@ def _probe_results(report: MemberReport) -> tuple[str, list[responses.Probe]]:
     return "done" if network.routes else "no-routes", probes
 
 
-def unanswered_of(replies: MemberResponses) -> list[responses.SilentMember]:
+def unanswered_members(replies: MemberResponses) -> list[responses.SilentMember]:
     """Returns the members that did not respond, or that rejected the request."""
     refused: list[responses.SilentMember] = [
         {

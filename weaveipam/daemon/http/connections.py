@@ -123,7 +123,7 @@ class Connection(web.RequestHandler):
         self._connections.active.discard(self)
         self._connection.abort()
 
-    async def while_busy(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
+    async def await_as_busy(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
         """Awaits the response to a request, and marks the connection as busy in the meantime."""
         self._cancel_deadline()
         self.idle_since = math.inf
@@ -147,4 +147,4 @@ async def track_activity(
 ) -> web.StreamResponse:
     """Marks a connection as busy while one of its requests is in progress."""
     assert isinstance(request.protocol, Connection), "`serve` makes no other connections"
-    return await request.protocol.while_busy(handler(request))
+    return await request.protocol.await_as_busy(handler(request))

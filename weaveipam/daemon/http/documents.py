@@ -89,7 +89,7 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
             return allocation_document(allocation, left_s, at, node)
         case Allocations(allocations, left_s):
             pairs = zip(allocations, left_s or (None,) * len(allocations), strict=True)
-            return [allocation_document(allocation, each_s, at) for allocation, each_s in pairs]
+            return [allocation_document(allocation, lifetime_s, at) for allocation, lifetime_s in pairs]
         case Released(allocations):
             return responses.Released(released=[*map(allocation_document, allocations)])
         case LookupResult():
@@ -105,7 +105,7 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
         case Keyring(keys):
             return [responses.Key(id=key.id, used=key.used, members=list(key.members)) for key in keys]
         case Check(problems):
-            return [responses.Problem(kind=each.kind, detail=each.detail) for each in problems]
+            return [responses.Problem(kind=item.kind, detail=item.detail) for item in problems]
         case RingView():
             return [_run(response.ring, run) for whole in response.runs for run in _without_names(whole)]
         case PoolChanged(pool):
@@ -157,14 +157,16 @@ def incarnation_of(peer: Peer) -> str:
     return f"{peer.incarnation:016x}"
 
 
-def finding_document(found: LookupResult, at: datetime) -> responses.Finding:
+def finding_document(result: LookupResult, at: datetime) -> responses.Finding:
     """Converts the result of a lookup to JSON. `at` is the time of the lookup."""
-    allocation, owner = found.allocation, found.owner
+    allocation, owner = result.allocation, result.owner
     return {
-        "allocation": None if allocation is None else allocation_document(allocation, found.expires_in_s, at),
+        "allocation": None
+        if allocation is None
+        else allocation_document(allocation, result.expires_in_s, at),
         "owner": None if owner is None else owner.name,
         "owner_incarnation": None if owner is None else incarnation_of(owner),
-        "pool": found.pool,
+        "pool": result.pool,
     }
 
 
@@ -284,7 +286,7 @@ def _routing_view(view: RoutingView) -> responses.RoutingView:
 
 
 def _member_addresses(member: MemberAddresses) -> responses.MemberAddresses:
-    owned, lent = ([format_range(*each) for each in ranges] for ranges in (member.owned, member.lent))
+    owned, lent = ([format_range(*part) for part in ranges] for ranges in (member.owned, member.lent))
     return {"name": member.name, "host": member.host, "owned": owned, "lent": lent}
 
 
@@ -392,7 +394,9 @@ def _pool_settings(pool: Pool) -> responses.ChangedPool:
         "ranges": [format_range(part.family, part.range) for part in ranges],
         "excluded": [format_range(part.family, hole) for part in ranges for hole in part.excluded],
         "gateways": list(dict.fromkeys(gateway for part in ranges if (gateway := _gateway(part)))),
-        "reserved": [format_range(part.family, kept) for part in ranges for kept in part.reserved],
+        "reserved": [
+            format_range(part.family, reserved_range) for part in ranges for reserved_range in part.reserved
+        ],
         "disabled": pool.disabled,
         "kind": pool.kind or None,
         "definition": pool_table(pool),
@@ -445,7 +449,11 @@ def _routed_pool(pool: Pool) -> responses.RoutedPool:
         }
         for part in pool.ranges
     ]
-    reserve = [format_range(part.family, kept) for part in pool.ranges for kept in written_of(part).reserve]
+    reserve = [
+        format_range(part.family, reserved_range)
+        for part in pool.ranges
+        for reserved_range in written_of(part).reserve
+    ]
     return {
         "name": pool.name,
         "network": pool.network,

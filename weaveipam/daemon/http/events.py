@@ -21,17 +21,17 @@ EVENTS: web.AppKey[RecentEvents] = web.AppKey("events", RecentEvents)
 
 def routes() -> list[web.RouteDef]:
     """Returns the route `/v1/events`."""
-    return routes_of(list_events=_events)
+    return routes_of(list_events=_list_events)
 
 
-async def _events(request: web.Request, query: Fields) -> web.Response:
+async def _list_events(request: web.Request, query: Fields) -> web.Response:
     """Responds with the events after the client's last event, and waits for one if there are none yet."""
     recent = request.app[EVENTS]
     after = query["after"]
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(query["wait"]):
             while "after" in query and not recent.after(after) and not recent.ended:
-                await recent.arrival()
+                await recent.wait_for_event()
     events = recent.after(after)
     if recent.ended and not events:
         return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))

@@ -41,18 +41,18 @@ class Field(NamedTuple):
     schema: Schema
     read: Callable[[Fields, str], Any]
     """Validates and converts the field's value. It is only called if the field is present."""
-    absent: Any = None
+    default: Any = None
     """The value to use if the field is absent."""
-    missing: str = ""
+    missing_message: str = ""
     """The error message if the field is absent. If it is empty, the field is optional."""
 
     def with_description(self, description: str) -> Field:
         """Returns a copy of the field with another description."""
         return self._replace(description=description)
 
-    def required(self, missing: str = "missing") -> Field:
+    def required(self, missing_message: str = "missing") -> Field:
         """Returns a copy of the field that is required, and is rejected with this message if it is absent."""
-        return self._replace(missing=missing)
+        return self._replace(missing_message=missing_message)
 
     def with_example(self, example: object) -> Field:
         """Returns a copy of the field with an example value in its schema."""
@@ -87,9 +87,9 @@ class Fields(Table):
         field = self.form[key]
         if self.values.get(key) is not None:
             return field.read(self, key)
-        if field.missing:
-            self.reject(key, field.missing)
-        return field.absent
+        if field.missing_message:
+            self.reject(key, field.missing_message)
+        return field.default
 
     def reject(self, key: str, sentence: str) -> NoReturn:
         """Rejects the value of a field by raising RequestError."""
@@ -127,8 +127,8 @@ class Body(NamedTuple):
         """Returns the fields of a parsed body. Raises RequestError if a field is unknown or missing."""
         fields = Fields(document, self.form)
         for key, field in self.form.items():
-            if field.missing and document.get(key) is None:
-                fields.reject(key, field.missing)
+            if field.missing_message and document.get(key) is None:
+                fields.reject(key, field.missing_message)
         return fields
 
 
@@ -155,13 +155,13 @@ def text(description: str) -> Field:
     return Field(description, {"type": "string"}, Fields.text)
 
 
-def line(description: str, characters_max: int = NAME_CHARACTERS_MAX, absent: str | None = "") -> Field:
+def line(description: str, characters_max: int = NAME_CHARACTERS_MAX, default: str | None = "") -> Field:
     """Returns a field for a non-empty string without control characters."""
 
     def read(fields: Fields, key: str) -> str:
         return fields.check_text(key, fields.text(key), characters_max)
 
-    return Field(description, line_schema(characters_max), read, absent)
+    return Field(description, line_schema(characters_max), read, default)
 
 
 def short_line(description: str, bytes_max: int) -> Field:
@@ -180,10 +180,10 @@ def names(description: str, characters_max: int = NAME_CHARACTERS_MAX, count_max
     """Returns a field for a list of non-empty strings without control characters, read as a tuple."""
 
     def read(fields: Fields, key: str) -> tuple[str, ...]:
-        found = tuple(fields.check_text(key, name, characters_max) for name in fields.texts(key))
-        if count_max is not None and len(found) > count_max:
-            fields.reject(key, f"expected at most {count_max} names, not {len(found)}")
-        return found
+        values = tuple(fields.check_text(key, name, characters_max) for name in fields.texts(key))
+        if count_max is not None and len(values) > count_max:
+            fields.reject(key, f"expected at most {count_max} names, not {len(values)}")
+        return values
 
     limit = {} if count_max is None else {"maxItems": count_max}
     return Field(description, {"type": "array", "items": line_schema(characters_max), **limit}, read, ())
@@ -219,10 +219,10 @@ def number(description: str, minimum: int, maximum: int | None = None) -> Field:
 
 def switch(description: str) -> Field:
     """Returns a field for a JSON boolean that defaults to false."""
-    return Field(description, {"type": "boolean"}, Fields.switch, absent=False)
+    return Field(description, {"type": "boolean"}, Fields.switch, default=False)
 
 
-def labels(description: str, absent: tuple[()] | None = (), characters_max: int = LABEL_BYTES_MAX) -> Field:
+def labels(description: str, default: tuple[()] | None = (), characters_max: int = LABEL_BYTES_MAX) -> Field:
     """Returns a field for an object with string values, read as sorted key-value pairs."""
 
     def read(fields: Fields, key: str) -> tuple[tuple[str, str], ...]:
@@ -235,7 +235,7 @@ def labels(description: str, absent: tuple[()] | None = (), characters_max: int 
 
     name = line_schema(characters_max)
     entries = {"propertyNames": name, "additionalProperties": {**name, "minLength": 0}}
-    return Field(description, {"type": "object", "maxProperties": LABELS_MAX, **entries}, read, absent)
+    return Field(description, {"type": "object", "maxProperties": LABELS_MAX, **entries}, read, default)
 
 
 def nested(description: str, body: Body) -> Field:
@@ -252,7 +252,7 @@ def flag(description: str) -> Field:
             query.reject(name, f"expected true or false, not {value!r}")
         return value == "true"
 
-    return Field(description, {"type": "boolean", "default": False}, read, absent=False)
+    return Field(description, {"type": "boolean", "default": False}, read, default=False)
 
 
 def seconds(description: str, default_s: float, max_s: float) -> Field:

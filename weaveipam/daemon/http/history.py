@@ -42,7 +42,7 @@ def parse_logged_address(text: str) -> tuple[Family, int] | None:
     >>> format_address(*parse_logged_address("[::ffff:10.32.0.9]:443"))
     '10.32.0.9'
     """
-    candidates = [text, *(found[1] for pattern in _LOG_FORMATS if (found := pattern.fullmatch(text)))]
+    candidates = [text, *(match[1] for pattern in _LOG_FORMATS if (match := pattern.fullmatch(text)))]
     for candidate in candidates:
         with suppress(ValueError):
             family, address = parse_address(candidate)
@@ -52,7 +52,7 @@ def parse_logged_address(text: str) -> tuple[Family, int] | None:
     return None
 
 
-def gaps(
+def find_gaps(
     query: GetHistory, replies: MemberResponses, members: MemberList | None
 ) -> list[responses.HistoryGap]:
     """
@@ -60,31 +60,31 @@ def gaps(
 
     `members` is None if only this daemon was queried.
     """
-    since = {
-        each.peer.name: each.response.since
-        for each in replies.responses
-        if isinstance(each.response, History)
+    start_by_node = {
+        reply.peer.name: reply.response.since
+        for reply in replies.responses
+        if isinstance(reply.response, History)
     }
-    departed = set(_departed(members, query.start)) - since.keys() if members else set()
+    departed = set(_departed(members, query.start)) - start_by_node.keys() if members else set()
     left = {member.peer.name for member in replies.silent if member.state is MemberState.LEFT}
-    asked = {each.peer.name for each in replies.responses} | {member.peer.name for member in replies.silent}
-    silent = asked - since.keys() - left
-    late = {name: start for name, start in since.items() if start > query.start}
-    found: list[responses.HistoryGap] = []
-    if silent:
-        detail = f"The history of {listed(sorted(silent))} is missing, because there was no response."
-        found.append({"reason": "unanswered", "nodes": sorted(silent), "until": None, "detail": detail})
-    if gone := sorted(departed - silent):
+    asked = {reply.peer.name for reply in replies.responses} | {member.peer.name for member in replies.silent}
+    unanswered = asked - start_by_node.keys() - left
+    incomplete = {name: start for name, start in start_by_node.items() if start > query.start}
+    gaps: list[responses.HistoryGap] = []
+    if unanswered:
+        detail = f"The history of {listed(sorted(unanswered))} is missing, because there was no response."
+        gaps.append({"reason": "unanswered", "nodes": sorted(unanswered), "until": None, "detail": detail})
+    if gone := sorted(departed - unanswered):
         detail = (
             f"The history of {listed(gone)} is missing, because a node's history is lost when it leaves the "
             "cluster."
         )
-        found.append({"reason": "departed", "nodes": gone, "until": None, "detail": detail})
-    if late:
-        until = time_text(max(late.values()))
-        detail = f"The history of {listed(sorted(late))} is complete only from {until}."
-        found.append({"reason": "not-recorded", "nodes": sorted(late), "until": until, "detail": detail})
-    return found
+        gaps.append({"reason": "departed", "nodes": gone, "until": None, "detail": detail})
+    if incomplete:
+        until = time_text(max(incomplete.values()))
+        detail = f"The history of {listed(sorted(incomplete))} is complete only from {until}."
+        gaps.append({"reason": "not-recorded", "nodes": sorted(incomplete), "until": until, "detail": detail})
+    return gaps
 
 
 def _departed(members: MemberList, start: int) -> Iterator[str]:

@@ -336,7 +336,7 @@ _STATE = {
         "GET /v1/ring",
         list[responses.Run],
         "List the address ranges and their owners.",
-        {"network": line("Return only this network.", absent=None), "family": parameters.FAMILY},
+        {"network": line("Return only this network.", default=None), "family": parameters.FAMILY},
         refusals=(404,),
     ),
     "check": Operation(
@@ -593,7 +593,7 @@ def _route(name: str, operation: Operation, handler: Handler) -> web.RouteDef:
     async def handle(request: web.Request) -> web.StreamResponse:
         if not operation.is_public and (scope := SCOPE.get(None)) is not None:
             scope.require(name, request.query)
-        given = () if operation.is_public else request.query.items()
-        return await handler(request, parse_query(given, operation.query))
+        query_items = () if operation.is_public else request.query.items()
+        return await handler(request, parse_query(query_items, operation.query))
 
     return web.route(operation.method, operation.path, handle)

@@ -22,20 +22,20 @@ _LOST_PLUS = re.compile(r"(?<=:\d\d)([.,]\d+)? (?=\d\d(:?\d\d)?$)")
 """Matches the sign of a UTC offset such as `+01:00` after URL decoding has turned it into a space."""
 
 
-def _family(query: Fields, name: str) -> Family:
+def _parse_family(query: Fields, name: str) -> Family:
     if query.get(name) not in {"4", "6"}:
         query.reject_value(name, "4 or 6")
     return Family(int(query.get(name)))
 
 
-def _event_id(query: Fields, name: str) -> int:
+def _parse_event_id(query: Fields, name: str) -> int:
     digits = query.text(name)
     if not (digits.isascii() and digits.isdigit() and len(digits) <= len(str(2**63))):
         query.reject(name, f"expected the number in `last` of an earlier response, not {digits!r}")
     return int(digits)
 
 
-def _time(query: Fields, name: str) -> int:
+def _parse_time(query: Fields, name: str) -> int:
     written = _LOST_PLUS.sub("+", query.text(name).upper())
     with suppress(ValueError):
         if (moment := datetime.fromisoformat(written)).tzinfo is not None:
@@ -43,13 +43,13 @@ def _time(query: Fields, name: str) -> int:
     return query.reject(name, f"expected a time such as 2026-12-22T14:03:00Z, not {query.get(name)!r}")
 
 
-def _pool_names(query: Fields, name: str) -> tuple[str, ...]:
+def _parse_pool_names(query: Fields, name: str) -> tuple[str, ...]:
     return tuple(
         sorted({query.check_text(name, pool, NAME_CHARACTERS_MAX) for pool in query.text(name).split(",")})
     )
 
 
-def _links(query: Fields, name: str) -> tuple[Link, ...]:
+def _parse_links(query: Fields, name: str) -> tuple[Link, ...]:
     """Parses the deprecated `links` parameter, which lists only the subnets of each interface."""
     if query.get(name) == "none":
         return ()
@@ -80,20 +80,20 @@ VERSION = text("`version` from the previous response. The request waits until it
 EVENT_ID = Field(
     "`last` from the previous response. Returns the events since then, even after a daemon restart.",
     {"type": "integer", "minimum": 0},
-    _event_id,
-    absent=0,
+    _parse_event_id,
+    default=0,
 )
-TIME = Field("A time.", {"type": "string", "format": "date-time"}, _time)
-FAMILY = Field("Return only this IP family.", {"type": "integer", "enum": [*map(int, Family)]}, _family)
+TIME = Field("A time.", {"type": "string", "format": "date-time"}, _parse_time)
+FAMILY = Field("Return only this IP family.", {"type": "integer", "enum": [*map(int, Family)]}, _parse_family)
 POOL_NAMES = Field(
     "Comma-separated pool names. Default: all pools that can be routed.",
     {"type": "string", "minLength": 1},
-    _pool_names,
-    absent=(),
+    _parse_pool_names,
+    default=(),
 )
 LINKS = Field(
     "Used only by `weaveipam routes` 0.1.0, to report the node's interfaces. The value is `none`,"
     " or CIDRs with `,` between those of one interface and `;` between interfaces.",
     {"type": "string", "deprecated": True},
-    _links,
+    _parse_links,
 )

@@ -75,11 +75,11 @@ class _Guard:
         existing = [allocation for allocation in _allocations_in(local) if allocation.key == request.key]
         if name and not existing:
             query = GetAllocations(address=name_address_of(name), network=request.network)
-            found = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
-            if isinstance(found, MemberResponses):
+            replies = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
+            if isinstance(replies, MemberResponses):
                 existing = [
                     allocation
-                    for member in found.responses
+                    for member in replies.responses
                     for allocation in _allocations_in(member.response)
                 ]
         for allocation in existing:
@@ -115,16 +115,16 @@ class _Guard:
 
     async def release(self, request: Release) -> Response:
         """Releases an allocation on this daemon, after checking that it is within the scope."""
-        found = await expect_response(self.ask, self._query(request), Allocations)
-        exact = self._exact_release(request, found)
-        if exact is None and request.key is None:
-            if not found.elsewhere:
+        listing = await expect_response(self.ask, self._query(request), Allocations)
+        exact_release = self._exact_release(request, listing)
+        if exact_release is None and request.key is None:
+            if not listing.elsewhere:
                 return Released(())
-            names = " or ".join(peer.name for peer in found.elsewhere)
+            names = " or ".join(peer.name for peer in listing.elsewhere)
             return Refusal(Reason.NOT_OWNER, f"{names} has this address. Release it there.")
         # Send the request even if the key has no allocation here, because a leaving daemon responds with the
         # key's new location.
-        response = await self.ask(exact or replace(request, address=_NO_ADDRESS))
+        response = await self.ask(exact_release or replace(request, address=_NO_ADDRESS))
         return (
             Released(())
             if isinstance(response, Refusal) and response.reason is Reason.NOT_FOUND
@@ -133,19 +133,19 @@ class _Guard:
 
     async def release_at(self, members: AskMembers, request: Release) -> Response:
         """Releases an allocation on the specified members, after checking that it is within the scope."""
-        found = await expect_response(
+        replies = await expect_response(
             self.ask, replace(members, request=self._query(request)), MemberResponses
         )
         responses: list[MemberResponse] = []
-        silent = found.silent
-        for member in found.responses:
+        silent = replies.silent
+        for member in replies.responses:
             if not isinstance(member.response, Allocations):
                 responses.append(member)
-            elif exact := self._exact_release(request, member.response):
-                at_member = AskMembers(exact, (member.peer.name,), members.wait_s)
-                done = await expect_response(self.ask, at_member, MemberResponses)
-                responses += done.responses
-                silent += done.silent
+            elif exact_release := self._exact_release(request, member.response):
+                at_member = AskMembers(exact_release, (member.peer.name,), members.wait_s)
+                release_replies = await expect_response(self.ask, at_member, MemberResponses)
+                responses += release_replies.responses
+                silent += release_replies.silent
         return MemberResponses(tuple(responses), silent)
 
     def _query(self, request: Release) -> GetAllocations:
@@ -154,13 +154,13 @@ class _Guard:
         key = None if request.address else request.key
         return GetAllocations(key=key, address=request.address, network=request.network)
 
-    def _exact_release(self, request: Release, found: Allocations) -> Release | None:
+    def _exact_release(self, request: Release, listing: Allocations) -> Release | None:
         """
         Checks the allocation that `request` would free, and returns a release of exactly that allocation.
 
-        Returns None if `found` has no matching allocation.
+        Returns None if `listing` has no matching allocation.
         """
-        for allocation in found.allocations:
+        for allocation in listing.allocations:
             if request.key in {None, allocation.key}:
                 self._check_allocation(allocation)
                 return Release(

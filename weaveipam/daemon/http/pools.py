@@ -86,23 +86,23 @@ class _Handlers:
             pool = await asyncio.to_thread(_parse_with_hold, parse_pool, settings)
         response = await self.ask(ChangePool(pool.name, None, pool, wait_s=wait_s))
         if isinstance(response, Refusal) and response.reason is Reason.CONFLICT:
-            current = await self._current(pool.name)
+            current = await self._get_pool(pool.name)
             if current is not None and await asyncio.to_thread(_has_settings, current, settings):
                 return await self.ask(ChangePool(pool.name, None, current, wait_s=wait_s))
         return response
 
     async def _create_from_parent(self, length: int, settings: Mapping[str, Any], wait_s: float) -> Response:
         """Creates a pool from a free block of a parent pool, with the prefix length `length`."""
-        wanted = block_request(settings, length, wait_s)
+        dry_run = block_request(settings, length, wait_s)
         response: Response = Refusal(Reason.IN_USE, "")
         for _ in range(BLOCK_ATTEMPTS_MAX):
-            current = await self._current(wanted.key)
+            current = await self._get_pool(dry_run.key)
             if current is not None:
                 return await self._create(settings_with_block(settings, *block_of(current, length)), wait_s)
-            found = await self.ask(wanted)
-            if not isinstance(found, Allocated):
-                return found
-            (block,) = found.allocation.addresses
+            proposal = await self.ask(dry_run)
+            if not isinstance(proposal, Allocated):
+                return proposal
+            (block,) = proposal.allocation.addresses
             response = await self._create(settings_with_block(settings, block.family, block.range), wait_s)
             if not isinstance(response, Refusal) or response.reason not in {Reason.IN_USE, Reason.CONFLICT}:
                 break  # otherwise part of the block was taken in the meantime, so try again
@@ -119,13 +119,13 @@ class _Handlers:
     async def _edit(
         self, request: web.Request, query: Fields, edit: Callable[[Pool, Mapping[str, Any]], Pool]
     ) -> web.Response:
-        settings = await _settings(request)
+        settings = await _read_settings(request)
 
         def change(current: Pool) -> Pool:
-            wanted = _parse_with_hold(functools.partial(edit, current), settings)
+            updated = _parse_with_hold(functools.partial(edit, current), settings)
             if HOLD not in settings:
-                _protect_hold(current, wanted)
-            return wanted
+                _protect_hold(current, updated)
+            return updated
 
         return await self._change(request, query, change)
 
@@ -146,8 +146,8 @@ class _Handlers:
         if current is None:
             return await self._unknown_pool_reply(name)
         with _as_request_error():
-            wanted = await asyncio.to_thread(change, current)
-        return await reply(await self.ask(ChangePool(name, current, wanted, drain, wait_s)))
+            updated = await asyncio.to_thread(change, current)
+        return await reply(await self.ask(ChangePool(name, current, updated, drain, wait_s)))
 
     async def delete(self, request: web.Request, query: Fields) -> web.Response:
         """Deletes a pool. It also succeeds if the pool does not exist."""
@@ -162,9 +162,9 @@ class _Handlers:
         """Catches up with missed decisions, and returns the pool (or None) and the remainder of `wait_s`."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + wait_s
-        return await self._current(name, wait_s), max(0.0, deadline - clock())
+        return await self._get_pool(name, wait_s), max(0.0, deadline - clock())
 
-    async def _current(self, name: str, wait_s: float = 0.0) -> Pool | None:
+    async def _get_pool(self, name: str, wait_s: float = 0.0) -> Pool | None:
         response = await self.ask(GetPools((name,), wait_s))
         if isinstance(response, Refusal):
             raise NodeRefusalError(response)
@@ -201,14 +201,14 @@ def _parse_held_block(text: str) -> HeldBlock:
     return HeldBlock(node, *parse_range(block))
 
 
-def _protect_hold(current: Pool, wanted: Pool | None) -> None:
+def _protect_hold(current: Pool, updated: Pool | None) -> None:
     """
     Rejects a change that would accidentally remove addresses from the pool's hold.
 
     A controller can request such a change if the Kubernetes objects that define the pool have not been
     restored yet.
     """
-    if detail := why_hold_is_lost(current, wanted):
+    if detail := why_hold_is_lost(current, updated):
         raise NodeRefusalError(Refusal(Reason.IN_USE, detail))
 
 
@@ -224,7 +224,7 @@ def _has_settings(current: Pool, settings: Mapping[str, Any]) -> bool:
         return False
 
 
-async def _settings(request: web.Request) -> dict[str, Any]:
+async def _read_settings(request: web.Request) -> dict[str, Any]:
     """Returns the pool settings in a request's body, and rejects an attempt to rename the pool."""
     settings = parse_body(await request.read())
     name = request.match_info["name"]
@@ -279,7 +279,7 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
         raise RequestError(f"name: {problem}")
     if ("parent" in settings) == ("selector" in settings):
         raise RequestError(f"parent: specify the pool that provides a free /{length}, or set selector")
-    wanted = {
+    body = {
         "key": settings["name"],
         "network": settings.get("network"),
         "pool": settings.get("parent"),
@@ -288,13 +288,13 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
         "prefix_length": length,
         "family": int(Family.V6) if length > Family.V4.bits else None,
     }
-    return replace(allocate_request(wanted), dry_run=True, wait_s=wait_s)
+    return replace(allocate_request(body), dry_run=True, wait_s=wait_s)
 
 
 def settings_with_block(settings: Mapping[str, Any], family: Family, block: Range) -> dict[str, Any]:
     """Returns the settings with `block` as the pool's range, and without `parent` and `selector`."""
-    kept = {key: value for key, value in settings.items() if key not in SOURCE_KEYS}
-    return {"kind": PrefixKind.POOL.value, **kept, "ranges": format_range(family, block)}
+    other_settings = {key: value for key, value in settings.items() if key not in SOURCE_KEYS}
+    return {"kind": PrefixKind.POOL.value, **other_settings, "ranges": format_range(family, block)}
 
 
 def block_of(pool: Pool, length: int) -> tuple[Family, Range]:

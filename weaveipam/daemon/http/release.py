@@ -47,18 +47,18 @@ async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> respo
     """Finds the member that holds the allocation, by address or cluster-wide key, and releases it there."""
     address = release.address or name_address_of(cluster_name(release.key or ""))
     query = GetAllocations(address=address, network=release.network)
-    found = await ask(AskMembers(query, wait_s=wait_s))
-    if not isinstance(found, MemberResponses):  # this daemon has not joined a cluster, or has left it
-        if release.address is not None and isinstance(found, Refusal):
-            raise NodeRefusalError(found)
-        found = MemberResponses((), ())
+    replies = await ask(AskMembers(query, wait_s=wait_s))
+    if not isinstance(replies, MemberResponses):  # this daemon has not joined a cluster, or has left it
+        if release.address is not None and isinstance(replies, Refusal):
+            raise NodeRefusalError(replies)
+        replies = MemberResponses((), ())
     holders = tuple(
         member.peer.name
-        for member in found.responses
+        for member in replies.responses
         if isinstance(member.response, Allocations)
         if any(allocation.key == release.key for allocation in member.response.allocations)
     )
     if not holders:
-        return {**released_document(found), "released": []}
+        return {**released_document(replies), "released": []}
     exact = Release(release.key, address, release.network)
     return released_document(await expect_response(ask, AskMembers(exact, holders, wait_s), MemberResponses))

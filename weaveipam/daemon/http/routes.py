@@ -54,19 +54,19 @@ class _Handlers:
 
     async def routes(self, request: web.Request, query: Fields) -> web.Response:
         """Responds as soon as the version differs from the client's, or when the wait time has expired."""
-        wait_s, wanted = query["wait"], GetRouting(query["pools"])
+        wait_s, routing_request = query["wait"], GetRouting(query["pools"])
         wait_for_change = request.app.get(WAIT_FOR_BATCH, _return_immediately)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + wait_s
         while True:
             polled_at = loop.time()
-            response = await self._ask(wanted)
+            response = await self._ask(routing_request)
             if not isinstance(response, RoutingView):
                 return await reply(response)
-            serialized = self._cache.get(wanted)
+            serialized = self._cache.get(routing_request)
             has_changed = serialized is None or serialized.response is not response
             if serialized is None or has_changed:
-                serialized = await self._serialize(wanted, response)
+                serialized = await self._serialize(routing_request, response)
             if serialized.version != query["after"] or loop.time() >= deadline:
                 return web.Response(body=serialized.body, content_type="application/json")
             if has_changed:
@@ -76,13 +76,13 @@ class _Handlers:
                     await wait_for_change()
                     await asyncio.sleep(polled_at + POLL_INTERVAL_S - loop.time())
 
-    async def _serialize(self, wanted: GetRouting, response: RoutingView) -> _Serialized:
+    async def _serialize(self, routing_request: GetRouting, response: RoutingView) -> _Serialized:
         """Serializes a response, and caches the result for all clients."""
         # Serialize in a thread, because formatting thousands of ranges would delay other clients.
         serialized = await asyncio.to_thread(_serialize, response)
         if len(self._cache) >= CACHED_RESPONSES_MAX:
             self._cache.clear()
-        self._cache[wanted] = serialized
+        self._cache[routing_request] = serialized
         return serialized
 
 

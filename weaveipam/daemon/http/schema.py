@@ -60,7 +60,7 @@ POOLS_MAX = 64
 SELECTOR_CHARACTERS_MAX = 4096
 
 
-def _family(fields: Fields, key: str) -> Family | str:
+def _parse_family(fields: Fields, key: str) -> Family | str:
     family = fields.get(key)
     if family == "dual":
         return "dual"
@@ -69,14 +69,14 @@ def _family(fields: Fields, key: str) -> Family | str:
     return Family(family)
 
 
-def _label(fields: Fields, key: str) -> tuple[str, str]:
+def _parse_label(fields: Fields, key: str) -> tuple[str, str]:
     name, equals, value = fields.check_text(key, fields.text(key), 2 * LABEL_BYTES_MAX).partition("=")
     if not name or not equals:
         fields.reject(key, f"write it as NAME=VALUE, not {fields.get(key)!r}")
     return name, value
 
 
-def _secret(fields: Fields, key: str) -> str:
+def _parse_secret(fields: Fields, key: str) -> str:
     """Reads an encryption key. Error messages never contain the key."""
     secret = fields.get(key)
     if not isinstance(secret, str) or not 0 < len(secret) <= KEY_LINE_CHARACTERS_MAX:
@@ -84,31 +84,33 @@ def _secret(fields: Fields, key: str) -> str:
     return secret
 
 
-def _claims(fields: Fields, key: str) -> list[Any]:
+def _parse_claims(fields: Fields, key: str) -> list[Any]:
     claims = fields.get(key)
     if not isinstance(claims, list) or len(claims) > CLAIMS_MAX:
         fields.reject(key, f"expected a list of at most {CLAIMS_MAX} allocation requests")
     return claims
 
 
-def _new_name(fields: Fields, key: str) -> str:
+def _parse_new_name(fields: Fields, key: str) -> str:
     if problem := name_problem(fields.get(key)):
         fields.reject(key, problem)
     return fields.text(key)
 
 
 KEY = short_line("The ID of the allocation, chosen by the client.", KEY_BYTES_MAX).with_example("vm-1")
-NETWORK = line(f"The network. Default: `{DEFAULT_NETWORK}`.", absent=DEFAULT_NETWORK).with_example(
+NETWORK = line(f"The network. Default: `{DEFAULT_NETWORK}`.", default=DEFAULT_NETWORK).with_example(
     DEFAULT_NETWORK
 )
 ADDRESS = parsed("Any address of the allocation. All its addresses are released.", parse_address)
 DAEMON = line("The name of a daemon.", OWNER_CHARACTERS_MAX)
 FILTERS: Form = {
-    "pool": line("Return only allocations with an address from this pool.", absent=None),
-    "network": line("Return only allocations in this network.", absent=None),
+    "pool": line("Return only allocations with an address from this pool.", default=None),
+    "network": line("Return only allocations in this network.", default=None),
     "namespace": line("Return only allocations with this `namespace` label.", LABEL_BYTES_MAX),
     "label": Field(
-        "Return only allocations with this label, as `NAME=VALUE`.", line_schema(2 * LABEL_BYTES_MAX), _label
+        "Return only allocations with this label, as `NAME=VALUE`.",
+        line_schema(2 * LABEL_BYTES_MAX),
+        _parse_label,
     ),
     "range": parsed(
         "Return only allocations in this range. Only members with addresses in the range are queried, and"
@@ -123,9 +125,9 @@ _SUBJECT = Body(
     {
         "namespace": line("The namespace of the pod.", LABEL_BYTES_MAX),
         "name": line("The name of the pod.", LABEL_BYTES_MAX),
-        "labels": labels("All labels of the pod. If omitted, they are treated as unknown.", absent=None),
+        "labels": labels("All labels of the pod. If omitted, they are treated as unknown.", default=None),
         "namespace_labels": labels(
-            "All labels of the pod's namespace. If omitted, they are treated as unknown.", absent=None
+            "All labels of the pod's namespace. If omitted, they are treated as unknown.", default=None
         ),
     },
 )
@@ -151,7 +153,7 @@ ALLOCATION = Body(
                     {"type": "string", "enum": ["dual"]},
                 ]
             },
-            _family,
+            _parse_family,
         ),
         "address": parsed("Allocate this specific address (a static IP).", parse_address),
         "addresses": parsed_list(
@@ -198,7 +200,7 @@ CLAIMS = Body(
         "claims": Field(
             "The allocations to restore, each as an `AllocationRequest`.",
             {"type": "array", "items": {"type": "object"}, "maxItems": CLAIMS_MAX},
-            _claims,
+            _parse_claims,
         ).required()
     },
 )
@@ -232,7 +234,7 @@ NEW_NETWORK = Body(
         "name": Field(
             "The name of the network.",
             {"type": "string", "maxLength": NAME_CHARACTERS_MAX, "pattern": f"^{NAME.pattern}$"},
-            _new_name,
+            _parse_new_name,
         ).required()
     },
 )
@@ -266,7 +268,7 @@ NEW_KEY = Body(
         "key": Field(
             "The key, as a line of the key file.",
             {"type": "string", "minLength": 1, "maxLength": KEY_LINE_CHARACTERS_MAX},
-            _secret,
+            _parse_secret,
         ).required()
     },
 )
@@ -285,13 +287,13 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
     return Allocate(
         key=fields["key"],
         network=fields["network"],
-        wants=_wants(fields),
+        wants=_parse_wants(fields),
         durable=fields["durable"],
         labels=fields["labels"],
         name=fields["name"],
         sticky=fields["sticky"],
         cluster_wide=fields["cluster_key"],
-        subject=_subject(fields["subject"]),
+        subject=_parse_subject(fields["subject"]),
         ttl_s=fields["ttl"],
     )
 
@@ -334,8 +336,8 @@ def list_request(query: Mapping[str, str]) -> GetAllocations:
     """
     fields = Fields({name: query.get(name) for name in FILTERS}, FILTERS)
     within, namespace, label = fields["range"], fields["namespace"], fields["label"]
-    wanted = tuple(pair for pair in (namespace and ("namespace", namespace), label) if pair)
-    return GetAllocations(fields["pool"], fields["network"], labels=wanted, within=within)
+    label_filters = tuple(pair for pair in (namespace and ("namespace", namespace), label) if pair)
+    return GetAllocations(fields["pool"], fields["network"], labels=label_filters, within=within)
 
 
 def resolve_request(document: Mapping[str, Any]) -> ResolveConflict:
@@ -408,7 +410,7 @@ def new_network(document: Mapping[str, Any]) -> str:
     return str(NEW_NETWORK.fields(document)["name"])
 
 
-def _subject(fields: Fields | None) -> Subject:
+def _parse_subject(fields: Fields | None) -> Subject:
     """Parses the description of the pod that gets the address. Omitted labels count as unknown."""
     if fields is None:
         return Subject()
@@ -416,7 +418,7 @@ def _subject(fields: Fields | None) -> Subject:
     return Subject(fields["namespace"], fields["name"], pod_labels, namespace_labels)
 
 
-def _wants(fields: Fields) -> tuple[Want, ...]:
+def _parse_wants(fields: Fields) -> tuple[Want, ...]:
     """Returns one `Want` for each requested address. There are several with `addresses` or `dual`."""
     for key, others in ALLOCATION.exclusions.items():
         if _is_given(fields, key) and any(_is_given(fields, other) for other in others):
@@ -450,9 +452,9 @@ def _is_given(fields: Fields, key: str) -> bool:
     return fields.get(key) not in (None, [])
 
 
-def _exact_want(fields: Fields, key: str, given: tuple[Family, int], want: Want) -> Want:
+def _exact_want(fields: Fields, key: str, first_address: tuple[Family, int], want: Want) -> Want:
     """Narrows `want` to a specific address, or to the block of its prefix length that starts there."""
-    family, address = given
+    family, address = first_address
     length = family.bits if want.prefix_length is None else want.prefix_length
     if want.family not in {None, family}:
         fields.reject("family", f"the address is IPv{family}, not IPv{want.family}")

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from weaveipam.errors import WeaveipamError
 
-READING = frozenset(
+READ_OPERATIONS = frozenset(
     {
         "audit_cluster",
         "check",
@@ -47,7 +47,7 @@ READING = frozenset(
     }
 )
 """The read-only operations, which all tokens and the web UI may use."""
-ALLOCATING = frozenset(
+ALLOCATION_OPERATIONS = frozenset(
     {
         "allocate",
         "release",
@@ -75,7 +75,7 @@ class Scope(NamedTuple):
 
     def require(self, operation: str, parameters: Container[str]) -> None:
         """Raises ForbiddenError unless this scope allows the operation with these URL parameters."""
-        is_open = operation in READING or (self.pools and operation in ALLOCATING)
+        is_open = operation in READ_OPERATIONS or (self.pools and operation in ALLOCATION_OPERATIONS)
         if not is_open or WRITING_PARAMETER in parameters:
             raise self.refusal(f"the operation {operation} is not allowed")
 

@@ -34,9 +34,9 @@ from weaveipam.daemon.log import Reporter
 from weaveipam.errors import ConfigError
 from weaveipam.system import files
 
-UNKNOWN = "this daemon does not know the token"
+UNKNOWN_REASON = "this daemon does not know the token"
 """The reason that is logged when a client sends an unknown token."""
-PER_DAEMON = "Tokens are per daemon: each works only at the daemon that created it, until it is revoked"
+PER_DAEMON_HINT = "Tokens are per daemon: each works only at the daemon that created it, until it is revoked"
 """The hint that such a client gets."""
 
 

@@ -17,7 +17,7 @@ from importlib.resources import files
 from aiohttp import web
 
 from weaveipam.daemon.http.replies import problem_reply
-from weaveipam.daemon.http.tokens import PER_DAEMON, UNKNOWN, Token, Tokens
+from weaveipam.daemon.http.tokens import PER_DAEMON_HINT, UNKNOWN_REASON, Token, Tokens
 
 TOKEN_CHARACTERS_MAX = 1024
 """The maximum length of a token. Longer input is rejected without a comparison."""
@@ -85,8 +85,8 @@ class Login:
         return hmac.new(self._token, token.sha256.encode(), hashlib.sha256).hexdigest()
 
     def _has_session(self, request: web.Request, session: str) -> bool:
-        given = request.cookies.get(self._cookie, "").encode(errors="replace")
-        return request.method in {"GET", "HEAD"} and hmac.compare_digest(given, session.encode())
+        cookie = request.cookies.get(self._cookie, "").encode(errors="replace")
+        return request.method in {"GET", "HEAD"} and hmac.compare_digest(cookie, session.encode())
 
     def wants_sign_in_form(self, request: web.Request) -> bool:
         """Returns whether a request is a browser opening the web UI, which should get the sign-in form."""
@@ -100,18 +100,18 @@ class Login:
 
     async def sign_in(self, request: web.Request) -> web.StreamResponse:
         """Handles the sign-in form. If the token is valid, sets the cookie and redirects to the web UI."""
-        given = (await request.post()).get("token")
-        text = given.strip() if isinstance(given, str) else ""
+        form_value = (await request.post()).get("token")
+        text = form_value.strip() if isinstance(form_value, str) else ""
         session = self._session
-        if self._tokens and (named := self._tokens.find(text)):
-            session = self._session_of(named)
+        if self._tokens and (named_token := self._tokens.find(text)):
+            session = self._session_of(named_token)
         elif len(text) > TOKEN_CHARACTERS_MAX or not hmac.compare_digest(
             text.encode(errors="replace"), self._token
         ):
             if self._tokens is None:
                 return self.form("This token is wrong.")
-            self._tokens.note_rejected(request, UNKNOWN)
-            return self.form(f"This token is wrong. {PER_DAEMON}.")
+            self._tokens.note_rejected(request, UNKNOWN_REASON)
+            return self.form(f"This token is wrong. {PER_DAEMON_HINT}.")
         if self._used:
             return self.form("This address has been used already. Each works once.")
         self._used = self._once
@@ -147,8 +147,8 @@ def _response(kind: str, body: bytes, status: int = 200) -> web.Response:
 @functools.cache
 def _file_names() -> frozenset[str]:
     """Returns the names of the static files that may be served."""
-    found = files("weaveipam.daemon").joinpath("ui").iterdir()
-    return frozenset(file.name for file in found if file.name.rpartition(".")[2] in _TYPES)
+    entries = files("weaveipam.daemon").joinpath("ui").iterdir()
+    return frozenset(file.name for file in entries if file.name.rpartition(".")[2] in _TYPES)
 
 
 @functools.cache

@@ -122,14 +122,14 @@ class Bootstrap:
 
     async def _update_peers(self, node: FormationStatus) -> None:
         """Sends the node the peers to contact if they have changed, stores them, and logs any problems."""
-        listed = self._formation.endpoints(node)
-        if listed and listed != self._listed_peers:
-            self._listed_peers = listed
-            await asyncio.to_thread(write_peers, self._peers_file, listed)
+        listed_peers = self._formation.endpoints(node)
+        if listed_peers and listed_peers != self._listed_peers:
+            self._listed_peers = listed_peers
+            await asyncio.to_thread(write_peers, self._peers_file, listed_peers)
         join = self._join()
-        wanted = (node.peer, self._listed_peers, join)
-        if self._listed_peers and wanted != self._last_join:
-            self._last_join = wanted
+        join_state = (node.peer, self._listed_peers, join)
+        if self._listed_peers and join_state != self._last_join:
+            self._last_join = join_state
             await self._ask(SetJoin(tuple(dict.fromkeys((*self._listed_peers, *join)))))
         self._report_problems(node)
 
@@ -137,19 +137,21 @@ class Bootstrap:
         """Updates the node's wait reason, which appears in its status and its log."""
         if node.cluster_id or not self._may_form or node.now < self._wait_reason_at + WAIT_REASON_INTERVAL_S:
             return
-        waiting = (node.peer, why_waiting(self._formation, node, self._namespace))
-        if waiting != self._wait_reason:
-            self._wait_reason, self._wait_reason_at = waiting, node.now
-            await self._ask(SetWaitReason(waiting[1]))
+        wait_reason = (node.peer, why_waiting(self._formation, node, self._namespace))
+        if wait_reason != self._wait_reason:
+            self._wait_reason, self._wait_reason_at = wait_reason, node.now
+            await self._ask(SetWaitReason(wait_reason[1]))
 
     def _report_problems(self, node: FormationStatus) -> None:
         """Logs a warning for each new problem with the API server or the cluster's ConfigMap."""
         formation, name = self._formation, f"{self._namespace}/{OBJECT}"
         self._report_once("api-server-away", formation.last_error)
-        gone = f"there is no ConfigMap {name}: apply the manifest again" if formation.missing else ""
-        self._report_once("no-cluster-object", gone)
-        differing = why_differing(formation.entry, node, self._namespace, self._peers_file.parent)
-        self._report_once("cluster-differs", differing)
+        missing_detail = (
+            f"there is no ConfigMap {name}: apply the manifest again" if formation.missing else ""
+        )
+        self._report_once("no-cluster-object", missing_detail)
+        mismatch_detail = why_differing(formation.entry, node, self._namespace, self._peers_file.parent)
+        self._report_once("cluster-differs", mismatch_detail)
 
     def _report_once(self, event: str, detail: str) -> None:
         """Logs `event` unless it is already active. An empty `detail` means that the problem is resolved."""

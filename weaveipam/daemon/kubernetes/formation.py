@@ -70,19 +70,19 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.retry import Retry
 from weaveipam.kube.discovery import Agent, Entry
 
-READ_S = 5.0
+FOUNDER_READ_S = 5.0
 """
 Seconds after which the would-be founder, the first daemon by name, rereads the entry.
 
 All daemons must have replied since the latest read before it nominates itself.
 """
-TICK_S = 0.1
+REPLY_POLL_S = 0.1
 """Seconds between the would-be founder's checks of whether all daemons have replied."""
 PAUSE_S = 1.0
 """Seconds between two reads of the entry or the daemon list while a daemon waits, in a small cluster."""
 POLLS_PER_S = 20.0
 """The limit on polling requests per second from all daemons together, which matters in a large cluster."""
-COMPLETE_S = 60.0
+MISSING_PODS_WAIT_S = 60.0
 """Seconds for which the first formation waits for DaemonSet pods that have no IP address yet."""
 RETRY_S = 8.0
 """The maximum backoff after an API server error, in seconds, for a daemon that has no cluster."""
@@ -90,7 +90,7 @@ REVIEW_S = 60.0
 """
 The maximum backoff for a member, in seconds. A member also polls for a missing ConfigMap at this interval.
 """
-IDLE_S = 360.0
+MEMBER_READ_S = 360.0
 """
 Seconds between a member's checks that the entry names its cluster.
 
@@ -168,13 +168,13 @@ class FormationPlanner:
         """The error of the last API request, or "" if that request succeeded."""
         self.agents: tuple[Agent, ...] = ()
         """The most recently listed daemons, sorted by name."""
-        self.wanted: int | None = None
+        self.desired_count: int | None = None
         """The number of daemons that the DaemonSet wants, or None if it is unknown."""
-        self.asked: tuple[Agent, ...] = ()
+        self.contacted: tuple[Agent, ...] = ()
         """The random sample of `agents` that this daemon contacts to find a cluster."""
-        self.silent: tuple[Agent, ...] = ()
+        self.awaited: tuple[Agent, ...] = ()
         """The daemons whose reply the would-be founder is waiting for."""
-        self.since = math.inf
+        self.waiting_since = math.inf
         """When this daemon started to wait for a cluster. Infinite while it is a member."""
         self._may_form = may_form
         self._rng = rng
@@ -215,18 +215,18 @@ class FormationPlanner:
         """Records the listed daemons, and picks a new random sample to contact."""
         self.agents, self.last_error = tuple(sorted(agents)), ""
         self._agents_at = self._now
-        self.asked = tuple(sorted(self._rng.sample(self.agents, min(len(self.agents), CONTACTED_MAX))))
+        self.contacted = tuple(sorted(self._rng.sample(self.agents, min(len(self.agents), CONTACTED_MAX))))
 
-    def agents_counted(self, wanted: int | None) -> None:
+    def agents_counted(self, desired_count: int | None) -> None:
         """Records how many daemons the DaemonSet wants, or None if that is unknown."""
-        self.wanted, self.last_error = wanted, ""
+        self.desired_count, self.last_error = desired_count, ""
         self._counted_at = self._now
 
     def failed(self, why: str) -> None:
         """Records an API server error, which delays the next step with exponential backoff."""
         self._failures = self._failures + 1 if self.last_error else 0
         self.last_error = why
-        longest_s = RETRY_S if self.since < math.inf else REVIEW_S
+        longest_s = RETRY_S if self.waiting_since < math.inf else REVIEW_S
         self._retry_at = self._now + Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
 
     def endpoints(self, node: FormationStatus) -> tuple[Endpoint, ...]:
@@ -236,7 +236,7 @@ class FormationPlanner:
         else:
             founder = "" if self.entry is None else self.entry.founder.partition("#")[0]
             first = tuple(agent for agent in self.agents if agent.name == founder)
-            chosen = (*self.agents[:1], *first, *self.asked)
+            chosen = (*self.agents[:1], *first, *self.contacted)
         return tuple(dict.fromkeys(agent.endpoint for agent in chosen if agent.endpoint != node.endpoint))
 
     # Daemons without a cluster
@@ -254,21 +254,21 @@ class FormationPlanner:
 
     def _plan_as_newcomer(self, node: FormationStatus) -> Step:
         """Returns the next step for a daemon that belongs to no cluster."""
-        self.since = min(self.since, node.now)
+        self.waiting_since = min(self.waiting_since, node.now)
         self._seen_at = math.inf
-        # `will_found` means that this daemon is about to nominate itself, and `is_founder` that it has.
-        will_found, me = self.is_would_be_founder(node), str(node.peer)
+        # `will_nominate` means that this daemon is about to nominate itself, and `is_founder` that it has.
+        will_nominate, me = self.is_would_be_founder(node), str(node.peer)
         is_founder = self.entry is not None and self.entry.founder == me
         assert self._entry_at is not None
-        if will_found:
-            read_interval_s = READ_S
+        if will_nominate:
+            read_interval_s = FOUNDER_READ_S
         elif is_founder:
             read_interval_s = PAUSE_S
         else:
             read_interval_s = self._pause_s
         if self._entry_at + read_interval_s <= node.now:
             return ReadEntry()
-        if self._agents_at + (PAUSE_S if will_found else self._pause_s) <= node.now:
+        if self._agents_at + (PAUSE_S if will_nominate else self._pause_s) <= node.now:
             return ListAgents()
         if self.entry is None or not self._may_form:
             return Pause(self._pause_s)
@@ -279,24 +279,27 @@ class FormationPlanner:
             if self._form_at + PAUSE_S <= node.now:
                 self._form_at = node.now
                 return FormCluster()
-        return self._plan_as_founder(node, self.entry) if will_found else Pause(self._pause_s)
+        return self._plan_as_founder(node, self.entry) if will_nominate else Pause(self._pause_s)
 
     def _plan_as_founder(self, node: FormationStatus, entry: Entry) -> Step:
         """Returns the would-be founder's next step. It nominates itself once no daemon can have a cluster."""
         assert self._entry_at is not None
-        self.silent = self.silent_since(self._entry_at, node)
-        if self.silent:
-            return Pause(TICK_S)
+        self.awaited = self.unresponsive_since(self._entry_at, node)
+        if self.awaited:
+            return Pause(REPLY_POLL_S)
         if self._counted_at < self._agents_at:
             return CountAgents()
-        if not self.complete and (entry.ended or node.now < self.since + COMPLETE_S):
-            return Pause(TICK_S)
+        if not self.are_all_listed and (entry.ended or node.now < self.waiting_since + MISSING_PODS_WAIT_S):
+            return Pause(REPLY_POLL_S)
         return WriteEntry(replace(entry, founder=str(node.peer)))
 
-    def silent_since(self, at: float, node: FormationStatus) -> tuple[Agent, ...]:
+    def unresponsive_since(self, at: float, node: FormationStatus) -> tuple[Agent, ...]:
         """Returns the other listed daemons that have not replied since `at` that they have no cluster."""
-        fresh = [other for other in node.unformed_peers if other.at > at]
-        names, endpoints = {other.peer.name for other in fresh}, {other.endpoint for other in fresh}
+        recent_replies = [other for other in node.unformed_peers if other.at > at]
+        names, endpoints = (
+            {other.peer.name for other in recent_replies},
+            {other.endpoint for other in recent_replies},
+        )
         return tuple(
             agent
             for agent in self.agents
@@ -304,21 +307,21 @@ class FormationPlanner:
         )
 
     @property
-    def complete(self) -> bool:
+    def are_all_listed(self) -> bool:
         """Whether as many daemons are listed as the DaemonSet wants."""
-        return self.wanted is not None and len(self.agents) >= self.wanted
+        return self.desired_count is not None and len(self.agents) >= self.desired_count
 
     # Members
 
     def _plan_as_member(self, node: FormationStatus) -> Step:
         """Returns a member's next step: fill in an empty entry, or list the daemons if it is isolated."""
-        self.since = math.inf
+        self.waiting_since = math.inf
         assert self._entry_at is not None
         if node.others_alive or self._seen_at == math.inf:
             self._seen_at = node.now
         # Reread the entry if it is unknown or old. Fill it in if it names no cluster, unless this member's
         # cluster has ended and another daemon is founding its successor.
-        if self.entry is None or self._entry_at + IDLE_S * max(1, node.others_alive / 60) <= node.now:
+        if self.entry is None or self._entry_at + MEMBER_READ_S * max(1, node.others_alive / 60) <= node.now:
             if not self.missing or self._entry_at + REVIEW_S <= node.now:
                 return ReadEntry()
         elif not self.entry.cluster and not (self.entry.founder and self.entry.ended == node.cluster_id):

@@ -193,5 +193,5 @@ class LeftoverCheck:
 def _joins_outside(config: Config) -> bool:
     """Returns whether the daemon is configured to join an existing cluster, but not to form one."""
     init = config.options.get("init")
-    is_directed = bool(config.join) or (init is not None and init.source != "default")
-    return is_directed and not (config.init.seeds or config.init.consensus)
+    has_cluster_options = bool(config.join) or (init is not None and init.source != "default")
+    return has_cluster_options and not (config.init.seeds or config.init.consensus)

@@ -82,11 +82,11 @@ def judge(evidence: Evidence) -> Verdict:
             return Verdict(Action.KEEP)
         return Verdict(Action.SET_ASIDE, "the daemon has left a cluster in another Kubernetes cluster")
     if evidence.entry is not None and evidence.entry.cluster:
-        return _judge_named_cluster(evidence, evidence.entry)
-    return _judge_unnamed_cluster(evidence)
+        return _judge_with_cluster_id(evidence, evidence.entry)
+    return _judge_without_cluster_id(evidence)
 
 
-def _judge_named_cluster(evidence: Evidence, entry: Entry) -> Verdict:
+def _judge_with_cluster_id(evidence: Evidence, entry: Entry) -> Verdict:
     """Returns the verdict when the ConfigMap names a cluster."""
     if entry.cluster == evidence.cluster:
         return Verdict(Action.KEEP)
@@ -98,7 +98,7 @@ def _judge_named_cluster(evidence: Evidence, entry: Entry) -> Verdict:
     return Verdict(Action.ASK_OPERATOR)
 
 
-def _judge_unnamed_cluster(evidence: Evidence) -> Verdict:
+def _judge_without_cluster_id(evidence: Evidence) -> Verdict:
     """Returns the verdict when the ConfigMap is missing or names no cluster."""
     entry = evidence.entry
     has_ended = entry is not None and entry.ended == evidence.cluster

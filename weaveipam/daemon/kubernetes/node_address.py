@@ -37,9 +37,9 @@ def addresses_in_pools(reported: Iterable[str], own: str, socket: Path) -> list[
     """
     others = [text for text in dict.fromkeys(reported) if text != own]
     prefixes = [ip_network(text) for text in read_state(str(socket)).prefixes] if others else []
-    found = []
+    problems = []
     for text in others:
         with suppress(ValueError):  # a host name instead of an address
             if any(ip_address(text) in prefix for prefix in prefixes):
-                found.append(Problem(KIND, _DETAIL.format(address=text, own=own)))
-    return found
+                problems.append(Problem(KIND, _DETAIL.format(address=text, own=own)))
+    return problems

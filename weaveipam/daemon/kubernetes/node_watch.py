@@ -166,14 +166,14 @@ def _read(file: Path) -> str:
 def _reduce_node(node: Object) -> Object:
     """Returns a Node with only the fields that this module and `is_cordoned` read."""
     metadata = node["metadata"]
-    kept = {key: metadata.get(key) for key in ("name", "uid", "resourceVersion", "deletionTimestamp")}
+    identity = {key: metadata.get(key) for key in ("name", "uid", "resourceVersion", "deletionTimestamp")}
     spec = {key: (node.get("spec") or {}).get(key) for key in ("unschedulable", "taints", "podCIDRs")}
     entries = (node.get("status") or {}).get("addresses") or ()
     # A kubelet detects only `InternalIP` addresses on its own. An `ExternalIP` may be a Service address that
     # an operator has specified.
     addresses = [entry["address"] for entry in entries if entry["type"] == "InternalIP"]
     return {
-        "metadata": {**kept, "labels": metadata.get("labels") or {}},
+        "metadata": {**identity, "labels": metadata.get("labels") or {}},
         "spec": spec,
         "addresses": addresses,
         "calico": calico.addresses_of(node),

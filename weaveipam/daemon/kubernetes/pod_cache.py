@@ -46,7 +46,7 @@ The age in seconds beyond which a cached namespace is refreshed in the backgroun
 The current lookup still gets the cached copy. If the pod fails because of it, the pod's retry gets the new
 one.
 """
-MIRRORED = "kubernetes.io/config.mirror"
+MIRROR_ANNOTATION = "kubernetes.io/config.mirror"
 """
 The annotation that contains the UID that the kubelet assigns to a static pod.
 
@@ -78,7 +78,7 @@ class Pod:
     namespace: str
     name: str
     uid: str
-    """The UID in the API server. For a static pod, the runtime uses the UID in the `MIRRORED` annotation."""
+    """The UID in the API server. For a static pod, the runtime uses the UID in `MIRROR_ANNOTATION`."""
     labels: Mapping[str, str]
     annotations: Mapping[str, str]
     addresses: tuple[str, ...]
@@ -96,17 +96,17 @@ class Pod:
 
     def has_uid(self, uid: str) -> bool:
         """Returns whether a container runtime may know the pod by this UID."""
-        return uid in (self.uid, self.annotations.get(MIRRORED))
+        return uid in (self.uid, self.annotations.get(MIRROR_ANNOTATION))
 
 
-class Found(NamedTuple):
+class PodLookup(NamedTuple):
     """The result of a pod lookup. The pod or its namespace is None if it is unknown."""
 
     pod: Pod | None
     namespace: Namespace | None
 
 
-class Late(Found):
+class TimedOutLookup(PodLookup):
     """The incomplete result of a pod lookup for which the API server did not respond in time."""
 
     __slots__ = ()
@@ -147,7 +147,7 @@ class PodCache:
         self.on_change: Callable[[], None] = lambda: None
         """Called when `is_daemon_ready` or `calico_pods` has changed."""
         self._namespaces: dict[str, _CachedNamespace] = {}
-        self._awaited: list[str] = []
+        self._namespaces_in_use: list[str] = []
         """
         The namespaces that lookups in progress are waiting for.
 
@@ -181,7 +181,7 @@ class PodCache:
             self.on_change()
         if item is None:
             self._arrivals.pop(key, None)
-            used = {namespace for namespace, _ in self._arrivals}.union(self._awaited)
+            used = {namespace for namespace, _ in self._arrivals}.union(self._namespaces_in_use)
             self._namespaces = {name: read for name, read in self._namespaces.items() if name in used}
         elif item["metadata"]["uid"] != self._arrivals.get(key, ("",))[0]:
             self._arrivals[key] = item["metadata"]["uid"], time.monotonic()
@@ -225,7 +225,7 @@ class PodCache:
         listing = await self.client.listing(PODS, fields=self._pods.source.fields, keep=_reduce_object)
         return tuple(map(_parse_pod, listing.items))
 
-    async def find(self, namespace: str, name: str, uid: str = "") -> Found:
+    async def find(self, namespace: str, name: str, uid: str = "") -> PodLookup:
         """
         Looks up a pod and its namespace.
 
@@ -240,42 +240,42 @@ class PodCache:
                 match. If it is empty, any pod that is not being deleted matches.
 
         Returns:
-            The pod and its namespace. If a timeout left either unknown, the result is a `Late`, and a warning
-            is logged.
+            The pod and its namespace. If a timeout left either unknown, the result is a `TimedOutLookup`,
+            and a warning is logged.
         """
-        found = await self._find(namespace, name, uid)
-        if isinstance(found, Late):
+        lookup = await self._find(namespace, name, uid)
+        if isinstance(lookup, TimedOutLookup):
             detail = (
                 f"the API server did not return this pod's metadata within {self.wait_s:g} s, so its labels "
                 "and annotations, or those of its namespace, have no effect on its addresses"
             )
             self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
-        return found
+        return lookup
 
-    async def look_up(self, namespace: str, name: str, uid: str) -> Found | None:
+    async def look_up(self, namespace: str, name: str, uid: str) -> PodLookup | None:
         """
         Looks up a pod like `find`, but logs no warning and never returns an uncertain result.
 
         Returns None if the caller should retry, because the API server does not respond or denies the
         request, as it can while it starts. A result without a pod means that the pod does not exist.
         """
-        found = await self._find(namespace, name, uid)
-        if found.pod is not None:
-            return found if found.namespace is not None else None
+        lookup = await self._find(namespace, name, uid)
+        if lookup.pod is not None:
+            return lookup if lookup.namespace is not None else None
         try:
             async with asyncio.timeout(self.wait_s):
                 item = await self._read(PODS, name, namespace, _retry_delays())
         except (ForbiddenError, TimeoutError):
             return None
-        return None if _matching_pod(item, uid) else found
+        return None if _matching_pod(item, uid) else lookup
 
-    async def _find(self, namespace: str, name: str, uid: str) -> Found:
+    async def _find(self, namespace: str, name: str, uid: str) -> PodLookup:
         """Looks up a pod like `find`, without logging a warning."""
         pod, now = _matching_pod(self._pods.objects.get((namespace, name)), uid), time.monotonic()
         since = self._arrivals[namespace, name][1] if pod else now
         is_late = False
         if pod is None or self._requested_at(namespace) < since:
-            self._awaited.append(namespace)
+            self._namespaces_in_use.append(namespace)
             try:
                 async with asyncio.timeout(self.wait_s), asyncio.TaskGroup() as group:
                     group.create_task(self._read_namespace(namespace, since, _retry_delays()))
@@ -286,11 +286,11 @@ class PodCache:
             except TimeoutError:
                 is_late = True
             finally:
-                self._awaited.remove(namespace)
+                self._namespaces_in_use.remove(namespace)
         elif self._requested_at(namespace) < now - REREAD_S:
             self._prefetch_queue.put_nowait((namespace, now))
         read = self._namespaces.get(namespace)
-        kind = Late if is_late and not (pod and read) else Found
+        kind = TimedOutLookup if is_late and not (pod and read) else PodLookup
         return kind(pod, read.namespace if read else None)
 
     def _requested_at(self, namespace: str) -> float:
@@ -358,10 +358,18 @@ def _reduce_object(item: Object) -> Object:
     """Returns a pod or namespace with only the fields that this module uses."""
     metadata, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
     annotations = metadata.get("annotations") or {}
-    kept = ("namespace", "name", "uid", "resourceVersion", "labels", "deletionTimestamp", "ownerReferences")
+    metadata_keys = (
+        "namespace",
+        "name",
+        "uid",
+        "resourceVersion",
+        "labels",
+        "deletionTimestamp",
+        "ownerReferences",
+    )
     return {
         "metadata": {
-            **{key: metadata[key] for key in kept if key in metadata},
+            **{key: metadata[key] for key in metadata_keys if key in metadata},
             "annotations": {key: text for key, text in annotations.items() if key != LAST_APPLIED},
         },
         "spec": {"hostNetwork": spec.get("hostNetwork", False)},

@@ -148,7 +148,7 @@ class ServicePledge:
             self._is_due.clear()
             pause_s = REVIEW_S
             try:
-                await self._review()
+                await self._update_pledge()
             except WeaveipamError:  # Services are disabled, or other tasks report the API server's failure
                 pause_s = RETRY_S
             await asyncio.sleep(PAUSE_S)
@@ -157,7 +157,7 @@ class ServicePledge:
             except TimeoutError:
                 self._published = {}
 
-    async def _review(self) -> None:
+    async def _update_pledge(self) -> None:
         """Publishes the pledge if it has changed, and learns from the ledger which pools are shared."""
         node, pools = await self._ask(GetFormationStatus()), await self._list_pools()
         # A daemon that has pledged continues even without pools, because a pledge without ranges withdraws
@@ -166,12 +166,12 @@ class ServicePledge:
             return
         # The node already rejects other clients in Service pools that are not shared, so no such allocation
         # can appear after this query.
-        used = {pool.name for pool in pools if await self._has_other_clients(pool)}
-        self._resume_sharing(used)
+        pools_with_clients = {pool.name for pool in pools if await self._has_other_clients(pool)}
+        self._resume_sharing(pools_with_clients)
         ranges = [format_range(part.family, part.range) for pool in pools for part in pool.ranges]
         async with self._write_lock:
             key = pledge_key(node.peer.name, f"{node.peer.incarnation:016x}")
-            data = pledge_data(key, ranges) | shared_data(self._shared | used)
+            data = pledge_data(key, ranges) | shared_data(self._shared | pools_with_clients)
             if data == self._published:
                 return
             self._has_pledged = True

@@ -37,7 +37,7 @@ READ_S = 8.0
 """
 Seconds between two reads of the Secret in a small cluster. A daemon's first few reads are more frequent.
 """
-IDLE_S = 600.0
+MEMBER_READ_S = 600.0
 """Seconds between two reads of the Secret by a member that has its keys, unless something triggers a read."""
 
 
@@ -59,9 +59,9 @@ class SharedKeys:
         self._is_read_due = False
         self._read_s = PAUSE_S if config.preset == "test" else READ_S
         # With these options, the cluster may have been formed on hosts outside Kubernetes.
-        is_directed = bool(config.join) or config.options["init"].source != "default"
-        self._may_create = config.create_key and not is_directed
-        self._is_directed = is_directed
+        has_cluster_options = bool(config.join) or config.options["init"].source != "default"
+        self._may_create = config.create_key and not has_cluster_options
+        self._has_cluster_options = has_cluster_options
         self._own: KeyRing | None = None
         """This daemon's keys. None while they are unknown, and `UNSEALED` if encryption is disabled."""
         self.known = asyncio.Event()
@@ -69,7 +69,7 @@ class SharedKeys:
         if self._copy.path.exists():
             with contextlib.suppress(ConfigError):  # the Secret replaces a damaged copy
                 self._own = self._copy.read()
-        elif is_directed or any(isinstance(record, Born | Left) for record in records):
+        elif has_cluster_options or any(isinstance(record, Born | Left) for record in records):
             self._own = UNSEALED
         if self._own is not None:
             self.known.set()
@@ -86,7 +86,7 @@ class SharedKeys:
         The only exception is a daemon that is configured to join an existing cluster, and runs without
         encryption.
         """
-        return not (self._is_directed and self._own == UNSEALED)
+        return not (self._has_cluster_options and self._own == UNSEALED)
 
     def read_soon(self) -> None:
         """Schedules a read of the Secret. Any number of calls cause at most one read per `READ_S`."""
@@ -94,16 +94,20 @@ class SharedKeys:
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Polls the Secret and passes its keys to the node, until cancelled."""
-        # `idle_since` is when a member last read the Secret. Minus infinity means that a read is due.
-        retry, idle_since = Retry(PAUSE_S, self._read_s), -math.inf
+        # `last_read_at` is when a member last read the Secret. Minus infinity means that a read is due.
+        retry, last_read_at = Retry(PAUSE_S, self._read_s), -math.inf
         while True:
             response = await ask(GetFormationStatus())
             node = response if isinstance(response, FormationStatus) else None
             member = node if node is not None and node.cluster_id else None
             if self._is_read_due:
-                self._is_read_due, idle_since = False, -math.inf
-            if member is None or member.checked_at >= idle_since or member.now >= idle_since + IDLE_S:
-                idle_since = -math.inf
+                self._is_read_due, last_read_at = False, -math.inf
+            if (
+                member is None
+                or member.checked_at >= last_read_at
+                or member.now >= last_read_at + MEMBER_READ_S
+            ):
+                last_read_at = -math.inf
                 try:
                     await self.sync_once(client, ask, is_member=member is not None)
                     self._last_error = ""
@@ -113,9 +117,11 @@ class SharedKeys:
                     await self._report_error(ask, error)
                 # COMPAT(0.1.0, stored): an operator may have kept that release's Role, which never allows
                 # reading the Secret.
-                is_lasting = self._last_error == ForbiddenError.__name__ and retry.pause_s >= self._read_s
-                if member is not None and (is_lasting or not self._last_error):
-                    idle_since = member.now
+                is_permanently_denied = (
+                    self._last_error == ForbiddenError.__name__ and retry.pause_s >= self._read_s
+                )
+                if member is not None and (is_permanently_denied or not self._last_error):
+                    last_read_at = member.now
             await asyncio.sleep(max(retry.pause_s, node.others_alive / POLLS_PER_S if node else 0))
             retry.slow_down()
 
@@ -132,26 +138,26 @@ class SharedKeys:
         role = Role.MEMBER if is_member else await self._role_of_newcomer(client)
         secret = KeySecret(client)
         try:
-            shared = await secret.read()
+            content = await secret.read()
         except ForbiddenError:
             # A single RBAC Role covers both the ConfigMap and the Secret. The ConfigMap was readable, so the
             # Role is from a release that had no Secret.
             if self._own is None and not is_member:
                 await self._apply_keys(UNSEALED, ask)
             raise
-        shared = await self.complete(secret, shared, role)
-        await self._apply_keys(shared.ring or self._own or UNSEALED, ask)
+        content = await self.fill_secret(secret, content, role)
+        await self._apply_keys(content.ring or self._own or UNSEALED, ask)
 
-    async def complete(self, secret: KeySecret, shared: SecretContent, role: Role) -> SecretContent:
+    async def fill_secret(self, secret: KeySecret, content: SecretContent, role: Role) -> SecretContent:
         """
         Writes keys into the Secret if it needs them, and returns its content afterwards.
 
-        `shared` is the content that the caller has just read.
+        `content` is the content that the caller has just read.
         """
-        if (changed := to_write(shared, self._own, role, new_key())) is None:
-            return shared
+        if (changed := to_write(content, self._own, role, new_key())) is None:
+            return content
         await secret.write(changed)
-        if role is Role.MEMBER and shared.ring is None:
+        if role is Role.MEMBER and content.ring is None:
             detail = f"Secret {secret.name} was empty, so this daemon has written the cluster's key into it"
             self._report(Report.warning("key-restored", detail=detail))
         return changed

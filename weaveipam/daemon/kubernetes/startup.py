@@ -91,7 +91,7 @@ async def start_kubernetes(
     node.on_change = pods.on_change = services.wake
     advertised.is_service_address = services.has
     metrics.count_unannounced = services.outages
-    checker = Checker(client, keys, ask, services.announcing, is_quick=config.preset == "test")
+    checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)
     metrics.count_findings = checker.counts
     pledge = ServicePledge(client, ask)

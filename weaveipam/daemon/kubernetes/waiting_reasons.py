@@ -11,7 +11,7 @@ from pathlib import Path
 
 from weaveipam.core.protocol.requests.status import FormationStatus
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.kubernetes.formation import READ_S, FormationPlanner, is_agent
+from weaveipam.daemon.kubernetes.formation import FOUNDER_READ_S, FormationPlanner, is_agent
 from weaveipam.daemon.kubernetes.origin import SET_ASIDE_NAME
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, Agent, Entry
 
@@ -38,9 +38,9 @@ def why_waiting(formation: FormationPlanner, node: FormationStatus, namespace: s
         return f"there is no ConfigMap {namespace}/{OBJECT}. Apply the manifest of weaveipam again"
     if entry is None:
         return "asking the API server how the cluster was formed"
-    is_late = node.now >= formation.since + ADVICE_AFTER_S
+    is_late = node.now >= formation.waiting_since + ADVICE_AFTER_S
     if entry.cluster:
-        is_late = node.now >= formation.since + JOIN_ADVICE_AFTER_S
+        is_late = node.now >= formation.waiting_since + JOIN_ADVICE_AFTER_S
         return _why_not_joined(formation, node, f"cluster {entry.cluster}", namespace, is_late=is_late)
     if entry.founder:
         name = entry.founder.partition("#")[0]
@@ -72,12 +72,13 @@ def _why_not_joined(
     formation: FormationPlanner, node: FormationStatus, which: str, namespace: str, *, is_late: bool
 ) -> str:
     """Returns the message for a daemon that has reached no member of the cluster described by `which`."""
-    asked = (
-        _format_agents([agent for agent in formation.asked if not is_agent(agent, node)]) or "no other daemon"
+    contacted = (
+        _format_agents([agent for agent in formation.contacted if not is_agent(agent, node)])
+        or "no other daemon"
     )
-    if len(formation.agents) > len(formation.asked):
-        asked = f"a few of {len(formation.agents)} daemons at a time"
-    text = f"waiting for a member of {which} to respond; asking {asked}"
+    if len(formation.agents) > len(formation.contacted):
+        contacted = f"a few of {len(formation.agents)} daemons at a time"
+    text = f"waiting for a member of {which} to respond; asking {contacted}"
     return f"{text}. {_reset_advice(namespace)}" if is_late else text
 
 
@@ -93,10 +94,10 @@ def _why_not_formed(
             f"waiting for {_format_agents(agents[:1])} to form the cluster. Its log shows what it is "
             "waiting for"
         )
-    if formation.silent:
+    if formation.awaited:
         # The daemons are asked again every few seconds, so do not name those that replied a moment ago.
-        silent = formation.silent_since(node.now - 2 * READ_S, node) or formation.silent
-        text = f"waiting for {_format_agents(silent)} to report whether there is a cluster"
+        awaited = formation.unresponsive_since(node.now - 2 * FOUNDER_READ_S, node) or formation.awaited
+        text = f"waiting for {_format_agents(awaited)} to report whether there is a cluster"
         if not is_late:
             return text
         return (
@@ -105,11 +106,11 @@ def _why_not_formed(
             "none of them has ever belonged to a weaveipam cluster: "
             + patch(namespace, f'{{"data":{{"founder":"{node.peer.name}"}}}}')
         )
-    if not formation.complete:
-        wanted = "all" if formation.wanted is None else str(formation.wanted)
+    if not formation.are_all_listed:
+        desired_count = "all" if formation.desired_count is None else str(formation.desired_count)
         is_reforming = formation.entry is not None and formation.entry.ended
         text = (
-            f"waiting {'' if is_reforming else 'up to a minute '}for {wanted} pods of DaemonSet "
+            f"waiting {'' if is_reforming else 'up to a minute '}for {desired_count} pods of DaemonSet "
             f"{namespace}/{DAEMON_SET} to have an address; {len(agents)} have one"
         )
         return (

@@ -76,18 +76,22 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
     if genesis is None:
         return None
     stored = (record.config.pools for record in records if isinstance(record, ConfigRecord))
-    previous = next(stored, genesis.pools)
+    previous_pools = next(stored, genesis.pools)
     # Later entries are more reliable, so they replace earlier ones that have the same addresses.
     latest = {
         (item.network, item.client_addresses): (item, node) for item, node in _list_allocations(records)
     }
-    kept = [(durable, node) for item, node in latest.values() if (durable := _surviving_part(item))]
-    if not kept:
+    survivors = [(durable, node) for item, node in latest.values() if (durable := _surviving_part(item))]
+    if not survivors:
         return None
-    names = {address.pool for allocation, _ in kept for address in allocation.client_addresses}
-    used = [pool for pool in previous if pool.name in names]
-    needed = (pool for pool in previous if pool.name in names or any(_encloses(pool, item) for item in used))
-    pools = (_fit_pool(pool, configured) for pool in needed)
+    names = {address.pool for allocation, _ in survivors for address in allocation.client_addresses}
+    used_pools = [pool for pool in previous_pools if pool.name in names]
+    needed_pools = (
+        pool
+        for pool in previous_pools
+        if pool.name in names or any(_encloses(pool, item) for item in used_pools)
+    )
+    pools = (_fit_pool(pool, configured) for pool in needed_pools)
     return {
         "format": FORMAT,
         "version": VERSION,
@@ -95,9 +99,9 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
         "cluster_id": cluster_id(genesis).hex(),
         "release": __version__,
         "partial": True,
-        "networks": sorted({allocation.network for allocation, _ in kept}),
+        "networks": sorted({allocation.network for allocation, _ in survivors}),
         "pools": [pool_table(pool) for pool in pools if pool is not None],
-        "allocations": [_document(allocation, node) for allocation, node in kept],
+        "allocations": [_document(allocation, node) for allocation, node in survivors],
     }
 
 

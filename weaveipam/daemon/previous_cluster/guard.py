@@ -54,7 +54,7 @@ class Export:
         self._held: Addresses = {}
         with suppress(OSError, ValueError, LookupError, TypeError):
             for allocation in json.loads(path.read_bytes())["allocations"]:
-                entries += [(allocation["network"], each["range"]) for each in allocation["addresses"]]
+                entries += [(allocation["network"], address["range"]) for address in allocation["addresses"]]
             self.addresses = _parse(entries)
             self._held = _parse(json.loads(self._held_path.read_bytes()))
 
@@ -70,9 +70,11 @@ class Export:
         restart.
         """
         holds = ((RingId(pool.network, family), held) for pool in pools for family, held in hold_of(pool))
-        found = [(ring, part) for ring, held in holds for part in meeting(self.addresses.get(ring, ()), held)]
-        found += [(ring, part) for ring, parts in self._held.items() for part in parts]
-        if (merged := _merge(found)) == self._held:
+        held_ranges = [
+            (ring, part) for ring, held in holds for part in meeting(self.addresses.get(ring, ()), held)
+        ]
+        held_ranges += [(ring, part) for ring, parts in self._held.items() for part in parts]
+        if (merged := _merge(held_ranges)) == self._held:
             return
         self._held = merged
         entries = [
@@ -86,7 +88,7 @@ class Guard:
     """Protects the addresses in the exports that exist at startup, until their files are deleted."""
 
     def __init__(self, data_dir: Path) -> None:
-        self._found = [Export(path) for path in sorted(data_dir.glob(f"{PREFIX}*{SUFFIX}"))]
+        self._initial_exports = [Export(path) for path in sorted(data_dir.glob(f"{PREFIX}*{SUFFIX}"))]
         self._changed = asyncio.Event()
 
     def with_holds(self, settings: NodeSettings) -> NodeSettings:
@@ -113,7 +115,7 @@ class Guard:
         return [Problem(KIND, _describe(export)) for export in self._exports()]
 
     def _exports(self) -> list[Export]:
-        return [export for export in self._found if export.path.exists()]
+        return [export for export in self._initial_exports if export.path.exists()]
 
     async def _reconcile(self, ask: Ask) -> bool:
         """Updates the holds. Returns whether every pending address that lies in a pool is now held."""
@@ -123,7 +125,7 @@ class Guard:
         is_done = True
         for export in self._exports():
             if export.cluster != status.cluster_id:
-                is_done &= await _hold(export, ask)
+                is_done &= await _hold_addresses(export, ask)
                 continue
             # The export is from this very cluster, as on a cloned disk, so nothing was lost.
             with suppress(OSError):
@@ -131,18 +133,18 @@ class Guard:
         return is_done
 
 
-async def _hold(export: Export, ask: Ask) -> bool:
+async def _hold_addresses(export: Export, ask: Ask) -> bool:
     """Adds an export's pending addresses to the pools' holds. Returns whether all changes succeeded."""
     if not any(export.pending().values()):
         return True
     if not isinstance(response := await ask(GetPools()), PoolList):
         return False
     pools = [use.pool for use in response.pools]
-    wanted = await asyncio.to_thread(_add_holds, pools, export.pending())
-    for current, pool in zip(pools, wanted, strict=True):
+    updated_pools = await asyncio.to_thread(_add_holds, pools, export.pending())
+    for current, pool in zip(pools, updated_pools, strict=True):
         if pool != current and not isinstance(await ask(ChangePool(pool.name, current, pool)), PoolChanged):
             return False
-    await asyncio.to_thread(export.note_holds, wanted)
+    await asyncio.to_thread(export.note_holds, updated_pools)
     return True
 
 
@@ -154,7 +156,7 @@ def _add_hold(pool: Pool, addresses: Addresses) -> Pool:
     added = []
     for part in pool.ranges:
         inside = meeting(addresses.get(RingId(pool.network, part.family), ()), part.range)
-        added += [(part.family, each) for each in join_ranges(inside, 0, ranges_per_part(pool))]
+        added += [(part.family, span) for span in join_ranges(inside, 0, ranges_per_part(pool))]
     return with_hold(pool, [*hold_of(pool), *added]) if added else pool
 
 

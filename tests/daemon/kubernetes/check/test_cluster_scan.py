@@ -32,7 +32,7 @@ from weaveipam.daemon.kubernetes.check import controller, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX
-from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
+from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
@@ -226,11 +226,11 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
         await site.admin.patch(SERVICES, name, {"status": status}, "default", part="status")
 
     assert await site.scan_cluster() == []
-    (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True))
+    (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True))
     assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
 
     await site.admin.patch(SERVICES, "web", json.loads(finding.cure.split("'")[1]), "default", part="status")
-    assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True)) == []
+    assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True)) == []
 
 
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
@@ -242,7 +242,7 @@ async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
     assert timer.lasting(OUTAGE_S + 1) == []
 
     (finding,) = await scan_cluster(
-        site.daemon, None, ONE, PATIENCE_S, Announcing(timer.lasting(OUTAGE_S + 2))
+        site.daemon, None, ONE, PATIENCE_S, AnnouncementState(timer.lasting(OUTAGE_S + 2))
     )
     assert finding.detail.startswith("No node announces Service default/web: no node has the labels a=b. Run")
 
@@ -252,7 +252,7 @@ def test_services_with_one_reason_are_one_finding() -> None:
     full = [services.Pending(f"n/full-{n}", 1, True, "Exhausted", "pool p is full") for n in range(9)]
     odd = [services.Pending(f"n/odd-{n}", 1, True, "InvalidAddress", f"`x{n}` is wrong") for n in range(9)]
     pending = [*full, *odd, services.Pending("n/unseen", 600), services.Pending("n/new", 1)]
-    found = list(services.findings(ControllerState(leads_s=600), pending, NAMESPACE))
+    found = list(services.findings(ControllerState(leader_age_s=600), pending, NAMESPACE))
 
     assert [9, 1, 1, 1, 1, 5, 1] == [len(finding.services) for finding in found]
     assert not any("`x" in finding.cure for finding in found)

@@ -65,7 +65,9 @@ def choice(
     rules = PoolRules(
         [parse_pool({"name": "p", "ranges": ranges, "services": "local", **pool})], services[0].announcers
     )
-    profiles = {name: rules.applied(node, (labels or {}).get(name, {})) for name, node in hosts.items()}
+    profiles = {
+        name: rules.apply_to_profile(node, (labels or {}).get(name, {})) for name, node in hosts.items()
+    }
     cluster = ClusterView(nodes, [*live], profiles, servers=[ip_address("198.18.0.1")])
     (found,) = NodeElection(me, cluster, rules).choices(services)
     return found
@@ -264,7 +266,7 @@ def test_a_spare_interface_is_not_published() -> None:
     spare = HOSTS["a"]._replace(links=(*HOSTS["a"].links, Link("eth7", (), "mac", "down")))
     found = choice(service("a", DMZ), hosts={**HOSTS, "a": spare}, announcer_interfaces=["eth7"])
 
-    assert HOSTS["a"] == PoolRules().applied(spare, {})
+    assert HOSTS["a"] == PoolRules().apply_to_profile(spare, {})
     assert "the link is down: eth7 of a" == found.why
 
 

@@ -146,7 +146,7 @@ def test_a_node_that_stays_unready_gives_way() -> None:
 
 def test_a_short_silence_is_a_disturbance() -> None:
     """A short silence counts as a disturbance, so a node announces again although it never learned of it."""
-    assert election("a").disturbances() != election("a", b=host(2, silences=1)).disturbances()
+    assert election("a").reachability_summary() != election("a", b=host(2, silences=1)).reachability_summary()
 
 
 @pytest.mark.parametrize(

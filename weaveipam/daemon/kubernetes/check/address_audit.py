@@ -72,21 +72,21 @@ class AddressAudit:
         unreachable: set[str] = set()
         async for page in read(GetAllocations()):
             unreachable.update(member.peer.name for member in page.silent if not member.earlier)
-            listings = [each.response for each in page.responses if isinstance(each.response, Allocations)]
+            listings = [reply.response for reply in page.responses if isinstance(reply.response, Allocations)]
             for listing in listings:
                 for allocation in listing.allocations:
                     comparison.add_allocation(allocation)
             await yield_to_clients()
-        found = []
+        suspects = []
         for count, suspect in enumerate(comparison.suspects(), 1):
             # The allocations of an unreachable member are unknown, not missing.
             if suspect is not None and (
                 is_duplicate(suspect.uses) or suspect.uses[0].node not in unreachable
             ):
-                found.append(suspect)
+                suspects.append(suspect)
             if count % _ADDRESSES_PER_TURN == 0:
                 await yield_to_clients()
-        return sorted(found, key=lambda suspect: not is_duplicate(suspect.uses))[:SUSPECTS_MAX]
+        return sorted(suspects, key=lambda suspect: not is_duplicate(suspect.uses))[:SUSPECTS_MAX]
 
     async def _confirm(self, suspect: Suspect, read: ReadAllocations) -> Suspect | None:
         """
@@ -100,8 +100,8 @@ class AddressAudit:
             query = GetAllocations(address=(first.family, first.address), network=suspect.network)
             async for page in read(query):
                 is_free = (
-                    isinstance(it.response, Allocations) and not it.response.allocations
-                    for it in page.responses
+                    isinstance(reply.response, Allocations) and not reply.response.allocations
+                    for reply in page.responses
                 )
                 is_allocated = is_allocated or bool(page.silent) or not all(is_free)
         uses = tuple([use for use in suspect.uses if await is_current(self._client, use)])

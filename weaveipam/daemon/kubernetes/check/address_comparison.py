@@ -127,8 +127,8 @@ class AddressComparison:
         """Returns the network of a use, or "" if no pool in the inferred network contains the address."""
         if use in self._network_of:
             return self._network_of[use]
-        known = () if use.is_service else sorted(self._networks_of_nad[use.nad])
-        for network in known or (DEFAULT_NETWORK,):
+        nad_networks = () if use.is_service else sorted(self._networks_of_nad[use.nad])
+        for network in nad_networks or (DEFAULT_NETWORK,):
             if meeting(self._ranges[use.family].get(network, ()), Range(use.address, use.address + 1)):
                 return network
         return ""

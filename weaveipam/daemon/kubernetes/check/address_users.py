@@ -57,16 +57,18 @@ def uses_of_pod(pod: Object) -> list[Use]:
     """
     metadata, status = pod["metadata"], pod.get("status") or {}
     containers = status.get("containerStatuses") or ()
-    has_exited = containers and all("terminated" in (it.get("state") or {}) for it in containers)
+    has_exited = containers and all(
+        "terminated" in (container.get("state") or {}) for container in containers
+    )
     has_no_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status") == "False"
     if status.get("phase") != "Running" or "deletionTimestamp" in metadata or has_exited or has_no_sandbox:
         return []
     node, domain = sys.intern(pod["spec"].get("nodeName", "")), (metadata.get("annotations") or {}).get(_VM)
     machine = f"VM {metadata['namespace']}/{domain}" if domain else ""
-    found: dict[tuple[Family, int], Use] = {}
+    uses: dict[tuple[Family, int], Use] = {}
     for name, family, address, nad in addresses_of(pod):
-        found.setdefault((family, address), Use(family, address, name, False, node, sys.intern(nad), machine))
-    return list(found.values())
+        uses.setdefault((family, address), Use(family, address, name, False, node, sys.intern(nad), machine))
+    return list(uses.values())
 
 
 def uses_of_service(service: Object) -> list[Use]:
@@ -76,11 +78,11 @@ def uses_of_service(service: Object) -> list[Use]:
         return []
     annotations = sorted((metadata.get("annotations") or {}).items())
     key = next((f"key {text}" for name, text in annotations if text and name.endswith(_SHARING_SUFFIXES)), "")
-    name, found = f"{metadata['namespace']}/{metadata['name']}", []
+    name, uses = f"{metadata['namespace']}/{metadata['name']}", []
     for ingress in ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ():
         with suppress(ValueError):  # this ingress has only a host name
-            found.append(Use(*parse_address(ingress.get("ip", "")), name, is_service=True, shared_as=key))
-    return found
+            uses.append(Use(*parse_address(ingress.get("ip", "")), name, is_service=True, shared_as=key))
+    return uses
 
 
 async def list_uses(client: Client) -> AsyncIterator[Use]:

@@ -14,7 +14,7 @@ from weaveipam.core.protocol.symptoms import FINDINGS_MAX, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
-from weaveipam.daemon.kubernetes.services.outages import Announcing
+from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.service_status import announced_by, is_announced
 
@@ -25,7 +25,7 @@ _CLEAR = (
 )
 
 
-async def announcement_findings(client: Client, announcing: Announcing) -> list[Finding]:
+async def announcement_findings(client: Client, announcing: AnnouncementState) -> list[Finding]:
     """Returns the findings about Services that no node announces. API client errors propagate."""
     if announcing.is_forbidden:
         return await _unwatched_findings(client)

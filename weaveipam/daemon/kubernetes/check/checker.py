@@ -22,7 +22,7 @@ from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, api_failure_finding, scan_cluster
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
-from weaveipam.daemon.kubernetes.services.outages import Announcing
+from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.tasks import start_task
 from weaveipam.errors import ConfigError
@@ -60,7 +60,7 @@ class Checker:
         keys: The encryption keys from the Secret, or None if the daemon has a key file.
         ask: Sends a request to the daemon's node.
         announcing: Returns the state of the Service announcements.
-        is_quick: Whether to refresh results after only one second, for the `test` preset.
+        refreshes_fast: Whether to refresh results after only one second, for the `test` preset.
     """
 
     def __init__(
@@ -68,15 +68,15 @@ class Checker:
         client: Client,
         keys: SharedKeys | None,
         ask: Ask,
-        announcing: Callable[[], Announcing],
+        announcing: Callable[[], AnnouncementState],
         *,
-        is_quick: bool = False,
+        refreshes_fast: bool = False,
     ) -> None:
         self._client = client
         self._keys = keys
         self._ask = ask
         self._announcing = announcing
-        self._metrics_s, self._web_ui_s = (1.0, 1.0) if is_quick else (METRICS_S, WEB_UI_S)
+        self._metrics_s, self._web_ui_s = (1.0, 1.0) if refreshes_fast else (METRICS_S, WEB_UI_S)
         self._findings: Sequence[Finding] = ()
         self._scanned_at = -math.inf
         """When the scan that produced `_findings` started."""
@@ -134,10 +134,10 @@ class Checker:
         if (members := await self._read_members()) is None:
             self._findings, self._scanned_at = (), -math.inf
             return ()
-        found = await scan_cluster(self._client, self._keys, members, announcing=self._announcing())
+        findings = await scan_cluster(self._client, self._keys, members, announcing=self._announcing())
         if began_at > self._scanned_at:
-            self._findings, self._scanned_at = found, began_at
-        return found
+            self._findings, self._scanned_at = findings, began_at
+        return findings
 
     async def _is_ready(self) -> bool:
         status = await self._ask(GetStatus(only_pools=()))
@@ -147,28 +147,34 @@ class Checker:
         """Returns this daemon's view of the members, or None if the daemon is not ready."""
         if not await self._is_ready():
             return None
-        listed, progress = await self._ask(GetMembers()), await self._ask(GetDecisionProgress())
-        if not isinstance(listed, MemberList) or not isinstance(progress, DecisionProgress):
+        member_list, progress = await self._ask(GetMembers()), await self._ask(GetDecisionProgress())
+        if not isinstance(member_list, MemberList) or not isinstance(progress, DecisionProgress):
             return None
         if not isinstance(uses := await self._ask(GetPools()), PoolList):
             return None
-        latest = {member.peer.name: member.peer for member in listed.members if not member.removed}
+        latest = {member.peer.name: member.peer for member in member_list.members if not member.removed}
         # An unreachable peer is an earlier identity if a newer member has the same name.
         earlier = [peer for peer in progress.absent if latest.get(peer.name, peer) > peer]
         unreachable = {peer.name for peer in set(progress.absent).difference(earlier)}
-        closed = {member.peer.name for member in listed.members if member.closed and member.owned}
+        pending_removals = {
+            member.peer.name for member in member_list.members if member.closed and member.owned
+        }
         names = frozenset((*latest, *unreachable))
         pools = tuple(use.pool for use in uses.pools)
         return Members(
-            names, tuple(sorted(unreachable)), tuple(map(str, earlier)), tuple(sorted(closed)), pools
+            names,
+            tuple(sorted(unreachable)),
+            tuple(map(str, earlier)),
+            tuple(sorted(pending_removals)),
+            pools,
         )
 
     async def _is_reporter(self) -> bool:
         """Returns whether this daemon is one of the `REPORTERS` that export the findings metric."""
-        listed = await self._ask(GetMembers())
-        if not isinstance(listed, MemberList) or not await self._is_ready():
+        member_list = await self._ask(GetMembers())
+        if not isinstance(member_list, MemberList) or not await self._is_ready():
             return False
-        alive = [member for member in listed.members if member.state is MemberState.ALIVE][:CANDIDATES]
+        alive = [member for member in member_list.members if member.state is MemberState.ALIVE][:CANDIDATES]
         position = next((position for position, member in enumerate(alive) if member.is_self), None)
         if position is None:
             return False

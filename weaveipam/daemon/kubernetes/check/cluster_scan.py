@@ -19,7 +19,7 @@ from weaveipam.daemon.findings import NO_ANSWER, Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, ControllerState, read_controller
-from weaveipam.daemon.kubernetes.services.outages import Announcing
+from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, ForbiddenError
@@ -35,7 +35,7 @@ KINDS = (
 """The kinds of findings that a scan can produce, except `NO_ANSWER`."""
 SCAN_TIMEOUT_S = 8.0
 """The timeout of a scan, in seconds."""
-_NO_OUTAGES = Announcing()
+_NO_OUTAGES = AnnouncementState()
 
 
 class Members(NamedTuple):
@@ -43,15 +43,15 @@ class Members(NamedTuple):
 
     names: frozenset[str] = frozenset()
     """The names of all members that have not been removed."""
-    silent: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
     """The names of the unreachable members."""
-    earlier: tuple[str, ...] = ()
+    earlier_identities: tuple[str, ...] = ()
     """
     The identities that members had before they lost their state, and that were never removed.
 
     Such an identity may still own addresses. Each is formatted as `NAME#INCARNATION`.
     """
-    closed: tuple[str, ...] = ()
+    pending_removals: tuple[str, ...] = ()
     """The names of members whose removal has been decided, but is still waiting for other members."""
     pools: tuple[Pool, ...] = ()
     """The pools from which the members allocate."""
@@ -62,7 +62,7 @@ async def scan_cluster(
     keys: SharedKeys | None,
     members: Members,
     limit_s: float = SCAN_TIMEOUT_S,
-    announcing: Announcing = _NO_OUTAGES,
+    announcing: AnnouncementState = _NO_OUTAGES,
 ) -> list[Finding]:
     """
     Runs all checks and returns their findings, with causes ordered before their possible consequences.
@@ -85,7 +85,7 @@ async def scan_cluster(
         start = group.create_task
         controller = start(run_check("the controller", read_controller(client), ControllerState()))
         pending = start(run_check("Services", services.read_pending(client), []))
-        states = start(run_check("Nodes", nodes.read_nodes(client, members.silent), {}))
+        states = start(run_check("Nodes", nodes.read_nodes(client, members.unreachable), {}))
         newcomers = start(run_check("Nodes", nodes.read_newcomers(client, members.names), nodes.Newcomers()))
         others = (
             start(run_check("the key", objects.key_findings(client, keys), [])),
@@ -97,7 +97,7 @@ async def scan_cluster(
         )
     namespace, has_controller = client.access.namespace, not controller.result().cure
     node_findings = nodes.findings(
-        members.silent, states.result(), newcomers.result(), namespace, has_controller=has_controller
+        members.unreachable, states.result(), newcomers.result(), namespace, has_controller=has_controller
     )
     return [
         *_failure_findings(failures),
@@ -127,20 +127,20 @@ def _failure_findings(failures: dict[str, Exception]) -> Iterator[Finding]:
 
 def _earlier_identity_findings(members: Members) -> Iterator[Finding]:
     """Yields a finding if members have earlier identities that were never removed."""
-    if not members.earlier:
+    if not members.earlier_identities:
         return
-    names = tuple(dict.fromkeys(identity.rpartition("#")[0] for identity in members.earlier))
+    names = tuple(dict.fromkeys(identity.rpartition("#")[0] for identity in members.earlier_identities))
     # `#` needs no quoting here, because a shell starts a comment only at the beginning of a word.
     arguments = (
-        f"{shlex.quote(name)}#{rest}" for name, _, rest in (it.rpartition("#") for it in members.earlier)
+        f"{shlex.quote(name)}#{rest}"
+        for name, _, rest in (text.rpartition("#") for text in members.earlier_identities)
     )
     cure = (
         f"Once no pod on {listed(names)} has an address from an earlier identity, run "
         f"`weaveipam peer remove {' '.join(arguments)}`."
     )
-    cause = (
-        f"An earlier identity, such as one left by a lost disk, was never removed: {listed(members.earlier)}."
-    )
+    identities = listed(members.earlier_identities)
+    cause = f"An earlier identity, such as one left by a lost disk, was never removed: {identities}."
     yield Finding(NO_ANSWER, cure, cause, names)
 
 
@@ -150,14 +150,14 @@ def _add_pending_removals(findings: list[Finding], members: Members) -> Iterator
 
     A removal cannot complete while other members are unreachable, so it is a consequence of that finding.
     """
-    closed = members.closed
+    removals = members.pending_removals
     for finding in findings:
-        if closed and finding.kind == NO_ANSWER:
-            waits = (
-                f"The removal of {listed(closed)} is decided, but the addresses cannot be freed until this "
+        if removals and finding.kind == NO_ANSWER:
+            note = (
+                f"The removal of {listed(removals)} is decided, but the addresses cannot be freed until this "
                 "is resolved."
             )
-            yield finding._replace(cause=f"{finding.cause} {waits}", nodes=(*finding.nodes, *closed))
-            closed = ()
+            yield finding._replace(cause=f"{finding.cause} {note}", nodes=(*finding.nodes, *removals))
+            removals = ()
         else:
             yield finding

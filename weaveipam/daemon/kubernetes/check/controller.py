@@ -32,13 +32,13 @@ class ControllerState(NamedTuple):
     The defaults mean that a leader is expected soon, or that the state is unknown.
     """
 
-    leads_s: float | None = None
+    leader_age_s: float | None = None
     """Seconds since the current leader took over, or None if there is no leader."""
     cure: str = ""
     """How to fix the controller if it has no leader and none is expected soon. Otherwise empty."""
     why: str = ""
     """Why there is no leader, as a clause that ends a sentence."""
-    is_wanted: bool = True
+    is_installed: bool = True
     """False if the cluster has neither the controller's Deployment nor its Lease."""
 
 
@@ -54,7 +54,7 @@ async def read_controller(client: Client) -> ControllerState:
     is_scaled_down = deployment is not None and deployment["spec"].get("replicas") == 0
     holder, renewed_s = (lease or {}).get("holderIdentity"), seconds_since((lease or {}).get("renewTime"))
     if deployment is None and lease is None:
-        return ControllerState(None, f"{APPLY}.", f"there is no Deployment {NAME}", is_wanted=False)
+        return ControllerState(None, f"{APPLY}.", f"there is no Deployment {NAME}", is_installed=False)
     if lease and holder and not is_scaled_down and abs(renewed_s) < LEADER_CHANGE_S:
         return _state_with_leader(lease)
     if (holder or not is_scaled_down) and (renewed := await _wait_for_renewal(client, lease)):
@@ -92,7 +92,7 @@ async def explain(client: Client, deployment: Object, lease: Object | None) -> C
 
 
 def _state_with_leader(lease: Object) -> ControllerState:
-    return ControllerState(leads_s=seconds_since(lease.get("acquireTime")))
+    return ControllerState(leader_age_s=seconds_since(lease.get("acquireTime")))
 
 
 async def _read_lease(client: Client) -> Object | None:

@@ -29,11 +29,11 @@ async def policy_findings(client: Client) -> list[Finding]:
         return await _enforcer_findings(client, enforcement)
     if not enforcement.is_missing:
         return []
-    found = len((await client.listing(policies.POLICIES, keep=only_identity)).items)
+    policy_count = len((await client.listing(policies.POLICIES, keep=only_identity)).items)
     # Flannel never enforced the policies, and it is safe to enable them only after the migration.
-    if not found or (enforcement.is_migrating and await _is_old_network_flannel(client)):
+    if not policy_count or (enforcement.is_migrating and await _is_old_network_flannel(client)):
         return []
-    what = "1 NetworkPolicy has" if found == 1 else f"{found} NetworkPolicy objects have"
+    what = "1 NetworkPolicy has" if policy_count == 1 else f"{policy_count} NetworkPolicy objects have"
     where = " on switched nodes" if enforcement.is_migrating else ""
     cure = policies.advice(namespace, migrating=enforcement.is_migrating)
     return [Finding(POLICIES, f"{cure}.", f"{what} no effect{where}, because no enforcer is enabled.")]
@@ -67,4 +67,6 @@ async def _is_old_network_flannel(client: Client) -> bool:
 
 def _networks_of(node: Object) -> Object:
     keys = node["metadata"].get("annotations") or {}
-    return {"networks": [it for it in (_FLANNEL, _CALICO) if any(key.startswith(it) for key in keys)]}
+    return {
+        "networks": [prefix for prefix in (_FLANNEL, _CALICO) if any(key.startswith(prefix) for key in keys)]
+    }

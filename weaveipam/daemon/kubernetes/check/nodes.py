@@ -42,7 +42,7 @@ class Host(Enum):
     OUT_OF_SERVICE = auto()
     SILENT = auto()
     """The kubelet has stopped reporting its status."""
-    RUNS = auto()
+    RUNNING = auto()
 
 
 class NodeState(NamedTuple):
@@ -77,20 +77,20 @@ async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
     """
     namespace = client.access.namespace
     status = (await get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace) or {}).get("status") or {}
-    wanted = status.get("desiredNumberScheduled", 0)
-    if status.get("numberReady", 0) >= wanted:
+    desired_count = status.get("desiredNumberScheduled", 0)
+    if status.get("numberReady", 0) >= desired_count:
         return Newcomers()
     names = await Discovery(client).list_nodes()
     states = await read_nodes(client, sorted(names.difference(members)))
-    late = {
+    overdue_states = {
         name: state
         for name, state in states.items()
-        if state.host is Host.RUNS and state.pod.phase is not Phase.STARTING
+        if state.host is Host.RUNNING and state.pod.phase is not Phase.STARTING
     }
     # During an upgrade, a member briefly has no pod. It still counts here, so that it is not reported as
     # missing.
-    known = max(status.get("currentNumberScheduled", 0), len(names.union(members)))
-    return Newcomers(late, max(0, wanted - known))
+    scheduled_count = max(status.get("currentNumberScheduled", 0), len(names.union(members)))
+    return Newcomers(overdue_states, max(0, desired_count - scheduled_count))
 
 
 async def _read_node(client: Client, name: str) -> NodeState:
@@ -100,12 +100,12 @@ async def _read_node(client: Client, name: str) -> NodeState:
     if node is None:
         return NodeState(Host.NO_NODE)
     if condition_of(node, "Ready").get("status") in {"True", "False"}:
-        return NodeState(Host.RUNS, (await read_pods(client, DAEMON_SET, name))[0])
+        return NodeState(Host.RUNNING, (await read_pods(client, DAEMON_SET, name))[0])
     return NodeState(Host.OUT_OF_SERVICE if OUT_OF_SERVICE in taints_of(node) else Host.SILENT)
 
 
 def findings(
-    silent: Sequence[str],
+    unreachable: Sequence[str],
     states: Mapping[str, NodeState],
     newcomers: Newcomers,
     namespace: str,
@@ -116,27 +116,27 @@ def findings(
     Yields one finding for each group of nodes in the same state, starting with the largest group.
 
     Args:
-        silent: The names of the unreachable members.
+        unreachable: The names of the unreachable members.
         states: The states of those unreachable members that were inspected, by name.
         newcomers: The nodes whose daemons are not members.
         namespace: The namespace of the DaemonSet.
         has_controller: Whether a controller is running, and so removes the daemons of deleted Nodes.
     """
-    known = {**newcomers.states, **(states or dict.fromkeys(silent, NodeState()))}
+    all_states = {**newcomers.states, **(states or dict.fromkeys(unreachable, NodeState()))}
     by_state: dict[object, list[str]] = {}
-    for name, (host, pod) in sorted(known.items()):
-        has_joined = pod.phase is Phase.RUNNING and name in silent
+    for name, (host, pod) in sorted(all_states.items()):
+        has_joined = pod.phase is Phase.RUNNING and name in unreachable
         by_state.setdefault((host, pod.phase, pod.image, has_joined), []).append(name)
-    unread = [name for name in silent if name not in known]
+    uninspected = [name for name in unreachable if name not in all_states]
     for names in sorted(by_state.values(), key=len, reverse=True):
-        state, is_member = known[names[0]], any(name in silent for name in names)
-        if state.host is Host.RUNS:
+        state, is_member = all_states[names[0]], any(name in unreachable for name in names)
+        if state.host is Host.RUNNING:
             cure, cause = _diagnose_pods(state.pod, names, namespace, is_member=is_member)
         else:
             cure, cause = _diagnose_hosts(state.host, names, has_controller=has_controller)
         more: list[str] = []
         if is_member:  # the first finding about members also covers those that were not inspected
-            more, unread = unread, []
+            more, uninspected = uninspected, []
         if more:
             cause += f" {len(more)} more members are not responding, and were not inspected."
         yield Finding(NO_ANSWER if is_member else DAEMON_MISSING, cure, cause, (*names, *more))

@@ -39,13 +39,13 @@ async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]
     recheck = "Then run `weaveipam check`, which writes the cluster's key into it."
     replace = f"Run `{kubectl} delete secret {SECRET}` and {create}. {recheck}"
     try:
-        shared = await secret.read()
+        content = await secret.read()
     except NotFoundError:
         return [Finding(KEY_MISSING, f"Run {create}. {recheck}", f"There is no Secret {SECRET}, {_EFFECT}")]
     except DamagedError:
         return [Finding(KEY_MISSING, replace, f"Secret {SECRET} has no valid key, {_EFFECT}")]
     try:
-        await keys.complete(secret, shared, Role.MEMBER)
+        await keys.fill_secret(secret, content, Role.MEMBER)
     except ConflictError:
         pass  # another member was faster
     except (ForbiddenError, InvalidError) as error:

@@ -24,7 +24,7 @@ class Phase(Enum):
 
     MISSING = auto()
     NO_IMAGE = auto()
-    CRASHES = auto()
+    CRASHING = auto()
     STUCK = auto()
     """The pod has taken too long to start or to terminate."""
     STARTING = auto()
@@ -58,13 +58,13 @@ async def read_pods(client: Client, application: str, node: str = "") -> list[Po
 def state_of(pod: Object) -> PodState:
     """Classifies a pod by the status of its containers and by its age."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
-    main = [each for each in status.get("containerStatuses") or () if each["name"] != _SIDECAR]
+    main = [entry for entry in status.get("containerStatuses") or () if entry["name"] != _SIDECAR]
     for container in (*(status.get("initContainerStatuses") or ()), *main):
         reason = _state(container, "waiting").get("reason")
         if reason in _IMAGE_ERRORS:
             return PodState(Phase.NO_IMAGE, name, image=container["image"])
         if reason == "CrashLoopBackOff" or _state(container, "terminated").get("exitCode"):
-            return PodState(Phase.CRASHES, name, container["name"])
+            return PodState(Phase.CRASHING, name, container["name"])
     if deleted_at := pod["metadata"].get("deletionTimestamp"):
         return PodState(Phase.STARTING if seconds_since(deleted_at) < START_S else Phase.STUCK, name)
     if not main or not all(_state(container, "running") for container in main):
@@ -85,7 +85,7 @@ def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
             undo = f"`{kubectl} rollout undo {owner}`"
             cure = f"Correct the image of {owner}, or make it available. To undo an upgrade, run {undo}."
             return cure, f"cannot pull the image {pod.image}"
-        case Phase.CRASHES:
+        case Phase.CRASHING:
             return f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.", "keeps exiting"
         case Phase.STUCK:
             return f"See what the pod waits for: `{kubectl} describe pod {pod.name}`.", "does not start"

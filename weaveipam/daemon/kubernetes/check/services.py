@@ -43,7 +43,7 @@ class Pending(NamedTuple):
 
     name: str
     """`NAMESPACE/NAME`."""
-    waits_s: float
+    pending_s: float
     """Seconds since the Service was created or Service support was enabled, whichever is later."""
     is_enabled: bool = True
     """Whether Service support is enabled."""
@@ -65,8 +65,8 @@ async def read_pending(client: Client) -> list[Pending]:
         if not is_ours or is_assigned or "deletionTimestamp" in metadata:
             return {}
         why = (condition["reason"], condition["message"]) if condition.get("status") == "False" else ()
-        name, waits_s = f"{metadata['namespace']}/{metadata['name']}", min(age_s(item), age_s(settings))
-        return {"pending": Pending(name, waits_s, settings is not None, *why)}
+        name, pending_s = f"{metadata['namespace']}/{metadata['name']}", min(age_s(item), age_s(settings))
+        return {"pending": Pending(name, pending_s, settings is not None, *why)}
 
     return sorted(item["pending"] for item in await list_load_balancers(client, keep))
 
@@ -92,7 +92,7 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
     outdated.
     """
     served = [service for service in pending if service.is_enabled]
-    if controller.cure and (controller.is_wanted or served):
+    if controller.cure and (controller.is_installed or served):
         cause = f"No controller is working: {controller.why}. Deleted Nodes keep their addresses, and "
         cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
             f" {_describe_pending(served)}." if served else ""
@@ -100,11 +100,17 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
         yield Finding(CONTROLLER_DOWN, controller.cure, cause, services=_names(served))
     elif not controller.cure:
         yield from _rejection_findings([service for service in served if service.reason])
-        leads_s = controller.leads_s or 0.0
-        if unseen := [it for it in served if not it.reason and min(it.waits_s, leads_s) >= LEADER_CHANGE_S]:
+        leader_age_s = controller.leader_age_s or 0.0
+        if unprocessed := [
+            service
+            for service in served
+            if not service.reason and min(service.pending_s, leader_age_s) >= LEADER_CHANGE_S
+        ]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
-            cause = f"{_describe_pending(unseen)}. The controller is running, but has reported no reason."
-            yield Finding(PENDING, cure, cause, services=_names(unseen))
+            cause = (
+                f"{_describe_pending(unprocessed)}. The controller is running, but has reported no reason."
+            )
+            yield Finding(PENDING, cure, cause, services=_names(unprocessed))
     if disabled := [service for service in pending if not service.is_enabled]:
         cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."
         yield Finding(PENDING, ENABLE, cause, services=_names(disabled))

@@ -108,7 +108,7 @@ class ServiceCache:
     ) -> None:
         self._client = client
         self._changed = changed
-        self._refused_s = revoked_after_s
+        self._revoked_after_s = revoked_after_s
         self._objects: dict[str, dict[str, Object]] = {}
         """The objects of each watch, by watch name and then UID. A watch appears with its first list."""
         self._endpoints = EndpointCache(self._watch_slices, self._service_names)
@@ -147,7 +147,7 @@ class ServiceCache:
                 watch_task = watch_task or group.create_task(self._run_watches())
                 return
             self._denied_at = min(self._denied_at, time.monotonic())
-            if is_confirmed or time.monotonic() >= self._denied_at + self._refused_s:
+            if is_confirmed or time.monotonic() >= self._denied_at + self._revoked_after_s:
                 if watch_task is not None:
                     watch_task.cancel()
                     await asyncio.wait([watch_task])
@@ -221,12 +221,11 @@ class ServiceCache:
                 self.last_error, self.is_forbidden = f"{advice}{error}", is_denial
                 self._changed()
             if is_denial and not self._is_disabled:
-                if (
-                    now - last_at > MAX_BACKOFF_S
-                ):  # the previous denial is too old to count as the same series
+                # After a long enough gap, a denial starts a new series.
+                if now - last_at > MAX_BACKOFF_S:
                     first_at = now
                 last_at = now
-                if now - first_at >= self._refused_s:
+                if now - first_at >= self._revoked_after_s:
                     raise _RevokedError
 
         start = partial(follow, labels=labels, keep=keep, failed=failed, may_lag=True, version=version)
@@ -290,11 +289,11 @@ def _reduce_server_slice(item: Object) -> Object:
 
 def _parse_addresses(texts: Iterable[str | None]) -> list[str]:
     """Returns the IP addresses among `texts` in canonical form, and skips host names."""
-    found = []
+    addresses = []
     for text in texts:
         with contextlib.suppress(ValueError):
-            found.append(str(ip_address(text or "")))
-    return found
+            addresses.append(str(ip_address(text or "")))
+    return addresses
 
 
 def write_snapshot(file: Path, snapshot: Snapshot) -> None:

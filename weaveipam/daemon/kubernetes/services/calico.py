@@ -63,12 +63,12 @@ def detections(addresses: Mapping[int, str], pods: Iterable[Environment]) -> lis
     pods = list(pods)
     if not pods:
         return [CalicoDetection(version=key, method="", address=text) for key, text in addresses.items()]
-    found = []
+    results = []
     for variables in pods:
         for version, name in _SWITCHES.items():
             setting, address = variables.get(name, ""), addresses.get(version, "")
             # Without `IP`, Calico detects an IPv4 address only until the Node has one. Canal never does.
             if setting == "autodetect" or (setting is None and address):
                 method = variables.get(f"{name}_AUTODETECTION_METHOD") or "first-found"
-                found.append(CalicoDetection(version=version, method=method, address=address))
-    return found
+                results.append(CalicoDetection(version=version, method=method, address=address))
+    return results

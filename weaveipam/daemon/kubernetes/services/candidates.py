@@ -98,9 +98,9 @@ class PoolRules:
             if any(entry) or pool.fast_failover
             for part in pool.ranges
         ]
-        known = (*others, *(entry for _, entry, _ in self._ranges))
-        self._selectors = {entry.selector for entry in known if entry.selector}
-        self._interfaces = {pattern for entry in known for pattern in entry.interfaces}
+        all_entries = (*others, *(entry for _, entry, _ in self._ranges))
+        self._selectors = {entry.selector for entry in all_entries if entry.selector}
+        self._interfaces = {pattern for entry in all_entries for pattern in entry.interfaces}
 
     def of(self, address: Address, others: tuple[Announcers, ...]) -> Rule:
         """
@@ -115,7 +115,7 @@ class PoolRules:
                 return Rule((entry,) if any(entry) else rule.entries, is_fast)
         return rule
 
-    def applied(self, node: NodeProfile, labels: Mapping[str, str]) -> NodeProfile:
+    def apply_to_profile(self, node: NodeProfile, labels: Mapping[str, str]) -> NodeProfile:
         """
         Returns this node's profile as it is to be published, given the node's labels.
 
@@ -165,7 +165,7 @@ class Segment(NamedTuple):
     """The nodes that could announce the addresses if their daemon and `weaveipam routes` were running."""
     why_none: str
     """If `nodes` is empty, the first condition that no node meets and its remedy. Otherwise empty."""
-    is_sticky: bool
+    supports_incumbents: bool
     """
     Whether all `nodes` support leaving an address with its current holder.
 
@@ -209,15 +209,15 @@ class Candidates:
     def remote(self, rule: Rule) -> Segment:
         """Returns the candidates for a remote address."""
         if (rule, None) not in self._segments:
-            links = dict.fromkeys(self._selected(rule), Link(""))
+            links = dict.fromkeys(self._select_nodes(rule), Link(""))
             self._segments[rule, None] = self._build_segment(rule, links)
         return self._segments[rule, None]
 
-    def _selected(self, rule: Rule) -> dict[str, Announcers]:
+    def _select_nodes(self, rule: Rule) -> dict[str, Announcers]:
         """Returns the nodes that a rule selects, each with the first entry that selects it."""
         if rule not in self._selections:
-            found = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
-            self._selections[rule] = {name: entry for name, entry in found if entry is not None}
+            matches = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
+            self._selections[rule] = {name: entry for name, entry in matches if entry is not None}
         return self._selections[rule]
 
     def _choose_links(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
@@ -227,7 +227,7 @@ class Candidates:
         Interfaces in one of `networks` are preferred. Only if no selected node has such an interface are the
         uplinks assumed to be on the address's segment.
         """
-        selected = self._selected(rule)
+        selected = self._select_nodes(rule)
         inside = (entry for network in reversed(networks) for entry in self._links[network])
         entries = [
             (name, link) for name, link in inside if name in selected and _allows(selected[name], link)
@@ -258,7 +258,10 @@ class Candidates:
         named = f"named {rule.names}" if rule.names else "in its network"
         conditions = (
             (any(node.is_running for node in nodes.values()), "weaveipam routes runs on no node. Start it"),
-            (self._selected(rule), f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}"),
+            (
+                self._select_nodes(rule),
+                f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}",
+            ),
             (links, f"no node has an interface {named}. Check routes.interfaces, and {_SETTINGS}"),
             (included, f"its nodes have the label {EXCLUDED}. Remove it, or set routes.ignore_exclude_label"),
             (live, f"its nodes are down: {_abbreviate(included)}"),
@@ -270,8 +273,10 @@ class Candidates:
         allowed = frozenset(name for name in included if links[name].state != "down")
         steady = (name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
-        is_sticky = all(nodes[name].terms is not None for name in up)
-        return Segment(up, frozenset(up), responsive, frozenset(steady), allowed, why_none, is_sticky)
+        supports_incumbents = all(nodes[name].terms is not None for name in up)
+        return Segment(
+            up, frozenset(up), responsive, frozenset(steady), allowed, why_none, supports_incumbents
+        )
 
 
 def _abbreviate(texts: Sequence[str], limit: int = 3) -> str:

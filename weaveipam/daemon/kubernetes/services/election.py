@@ -157,16 +157,16 @@ class NodeElection:
             return choice
         version, links = _parse_address(choice.address).version, self._profiles[self._me].links
         networks = [net for link in links if link.name == choice.device for net in link.networks]
-        found = (
+        addresses = (
             str(own.ip)
             for link in self._profiles[node].links
             if link.state != "down" and link.hardware and node not in self._presence.absent
             for own in link.addresses
             if own.version == version and own.network in networks
         )
-        return choice._replace(previous=next(found, None))
+        return choice._replace(previous=next(addresses, None))
 
-    def disturbances(self) -> list[object]:
+    def reachability_summary(self) -> list[object]:
         """
         Returns a JSON value that summarizes which nodes are reachable.
 
@@ -177,8 +177,8 @@ class NodeElection:
         counts = sorted(
             (name, probe_results.silences) for name, probe_results in results if probe_results.silences
         )
-        unheard = sorted(map(str, self._presence.unheard))
-        return [sorted(self._cluster.live), sorted(self._presence.absent), unheard, counts]
+        unresponsive = sorted(map(str, self._presence.unresponsive))
+        return [sorted(self._cluster.live), sorted(self._presence.absent), unresponsive, counts]
 
     def watched(self, choices: Collection[NodeChoice]) -> list[WatchedLink]:
         """Returns the links of other hosts that this node probes, given the results of the election."""
@@ -266,7 +266,7 @@ class NodeElection:
         A cordoned node without an endpoint is omitted, so that a drained node hands over the address before
         it is shut down.
         """
-        if not segment.is_sticky:
+        if not segment.supports_incumbents:
             return {}
         return {
             name: term
@@ -284,9 +284,15 @@ class NodeElection:
         absent, or because the profile that lists the address has not arrived yet.
         """
         terms = self._terms.get(address, {})
-        is_late = segment.is_sticky and holder in segment.steady and not terms.keys() & {holder, node}
+        is_profile_late = (
+            segment.supports_incumbents and holder in segment.steady and not terms.keys() & {holder, node}
+        )
         has_failed = holder in self._failures.get(_parse_address(address), {})
-        if has_failed or holder not in segment.allowed or not (is_late or holder in self._presence.absent):
+        if (
+            has_failed
+            or holder not in segment.allowed
+            or not (is_profile_late or holder in self._presence.absent)
+        ):
             return False
         incumbents = self._incumbents({holder: YIELDING, **terms}, segment, services)
         both = frozenset({holder, node})
@@ -310,7 +316,9 @@ class NodeElection:
             host = f"the host {hardware}" if hardware else "another host"
             why = f"{host} answers for it on {choice.device} of {node}. {_REMOVE_ADVICE}. {_PROXY_ARP_ADVICE}"
             return choice._replace(why=why, reason="AddressInUse")
-        choice = choice._replace(announced=True, rechecks=is_me and presence.is_outside and not is_isolated)
+        choice = choice._replace(
+            announced=True, rechecks=is_me and presence.may_seem_dead and not is_isolated
+        )
         if holder and self._stays_with_holder(choice.address, services, segment, holder, node):
             return choice._replace(
                 node=holder, why=f"it still answers for the address, so {node} is waiting to take over"
@@ -381,10 +389,10 @@ class _UnknownNodes:
         Otherwise, the address's subnet does.
         """
         address = ip_address(announced.address)
-        found = [(net.prefixlen, link) for link in self._links for net in link if address in net]
-        if found:
+        matching_links = [(net.prefixlen, link) for link in self._links for net in link if address in net]
+        if matching_links:
             # No node address is known in the networks of a secondary interface, so all nodes count there.
-            return self._nodes_in(max(found, key=lambda entry: entry[0])[1]) or self._all
+            return self._nodes_in(max(matching_links, key=lambda entry: entry[0])[1]) or self._all
         return self._nodes_in((ip_network(announced.subnet),)) if announced.subnet else frozenset()
 
     def _nodes_in(self, networks: tuple[Network, ...]) -> frozenset[str]:

@@ -31,7 +31,7 @@ from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.http.announcements import EncodedResponse, encoded_response
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, ServiceCache, read_snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
-from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
+from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
@@ -99,9 +99,9 @@ class ElectionLoop:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
         return None if self._response.outages is None else len(self._response.outages)
 
-    def announcing(self) -> Announcing:
+    def announcing(self) -> AnnouncementState:
         """Returns the state of the announcements, for `weaveipam check`."""
-        return Announcing(self._outages.lasting(time.monotonic()), self._services.is_forbidden)
+        return AnnouncementState(self._outages.lasting(time.monotonic()), self._services.is_forbidden)
 
     def wake(self) -> None:
         """Schedules an election. Call it when `reported`, `is_ready`, `is_cordoned` or `calico` changes."""

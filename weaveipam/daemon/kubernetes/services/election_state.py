@@ -47,25 +47,25 @@ Seconds after which a suspected member loses its addresses. A running member ref
 """
 DISCOVERY_S = 5.0
 """Seconds for which a newly started daemon assumes that the nodes it has not heard from are alive."""
-ALONE_S = 60.0
+DISCOVERY_ALONE_S = 60.0
 """
 Replaces `DISCOVERY_S` if the daemon has heard from no other node at all.
 
 Its network link may then not be forwarding packets yet, as can happen just after a reboot.
 """
-STARTING_S = 3.0
+FIRST_REPORT_TIMEOUT_S = 3.0
 """
 Seconds that a newly started daemon waits for a report before it publishes that `weaveipam routes` is down.
 """
-LATE_S = 7.0
+REPORT_DELAY_MAX_S = 7.0
 """Seconds that `weaveipam routes` has to report after the election result changes, or it counts as down."""
-ABSENT_S = 40.0
+REPORT_TIMEOUT_S = 40.0
 """
 Seconds without any report after which `weaveipam routes` counts as down.
 
 That process reports at least every 30 seconds, and the addresses that it adds have a longer lifetime.
 """
-UNREADY_S = 60.0
+UNREADY_GRACE_S = 60.0
 """Seconds for which a node keeps its addresses while its pod is not ready, as during an upgrade."""
 ABANDON_S = 60.0
 """
@@ -188,7 +188,7 @@ class ElectionState:
         """Runs the election. Call it when the inputs change, and at the `wake_at` of the last outcome."""
         members, is_reported = inputs.members or (), inputs.reported_at != self._reported[0]
         # The discovery period starts with the first step that knows the members, and never grows.
-        until = min(self._discovery_until, now + (DISCOVERY_S if len(members) > 1 else ALONE_S))
+        until = min(self._discovery_until, now + (DISCOVERY_S if len(members) > 1 else DISCOVERY_ALONE_S))
         # Members publish their profiles only once they may watch Services, so the wait for profiles starts
         # then.
         self._discovery_until = until if members and inputs.is_enabled else math.inf
@@ -213,16 +213,16 @@ class ElectionState:
         lost = (member for member in inputs.members or () if member.state in _LIMITS_S)
         deadlines = (
             *(now + _LIMITS_S[member.state] - member.seconds_in_state for member in lost),
-            self._started_at + STARTING_S,
+            self._started_at + FIRST_REPORT_TIMEOUT_S,
             self._discovery_until,
-            self._unready_at + UNREADY_S,
-            self._absent_at(inputs),
+            self._unready_at + UNREADY_GRACE_S,
+            self._routes_down_at(inputs),
         )
         return min((at for at in deadlines if at > now), default=math.inf)
 
-    def _absent_at(self, inputs: Inputs) -> float:
+    def _routes_down_at(self, inputs: Inputs) -> float:
         """Returns when `weaveipam routes` will count as down unless it reports again."""
-        return min(inputs.reported_at + ABSENT_S, self._changed_at + LATE_S)
+        return min(inputs.reported_at + REPORT_TIMEOUT_S, self._changed_at + REPORT_DELAY_MAX_S)
 
     def _evaluate_timeouts(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _TimedInputs:
         """Applies all timeouts to the inputs. `published` is this node's current profile in gossip."""
@@ -233,9 +233,9 @@ class ElectionState:
             # Nodes without a profile count as alive and ready, because this daemon would otherwise take their
             # addresses.
             gossiped = {name: host for name, host, _ in views}
-            known = {name for name, _, profile in views if profile} | {self._name}
+            with_profile = {name for name, _, profile in views if profile} | {self._name}
             unknown_hosts = {
-                name: host for name, host in {**self.hosts, **gossiped}.items() if name not in known
+                name: host for name, host in {**self.hosts, **gossiped}.items() if name not in with_profile
             }
             live |= self.hosts.keys() - gossiped.keys()
         elif inputs.snapshot is not None:
@@ -250,15 +250,15 @@ class ElectionState:
         report = inputs.report
         if report is not None and inputs.snapshot is not None:
             return report._replace(
-                is_running=now < self._absent_at(inputs),
+                is_running=now < self._routes_down_at(inputs),
                 is_ready=inputs.is_ready,
                 probe_results=report.probe_results._replace(
                     is_deaf=self._is_deaf(report, inputs.members or ())
                 ),
-                is_holding=report.is_holding and now < self._unready_at + UNREADY_S,
+                is_holding=report.is_holding and now < self._unready_at + UNREADY_GRACE_S,
                 is_cordoned=report.is_holding and inputs.is_cordoned,
             )
-        if now < self._started_at + STARTING_S:
+        if now < self._started_at + FIRST_REPORT_TIMEOUT_S:
             return None
         # Keep the links, because other nodes use them to recognize this node when it responds for an address.
         last = report or NodeProfile(published.links if published else ())
@@ -294,14 +294,16 @@ class ElectionState:
             choice.address: last.get(choice.address) if choice.here else choice.node for choice in choices
         }
         choices = [election.with_previous(choice, last.get(choice.address)) for choice in choices]
-        digest = hashlib.sha256(json.dumps(election.disturbances() if choices else []).encode()).hexdigest()
+        digest = hashlib.sha256(
+            json.dumps(election.reachability_summary() if choices else []).encode()
+        ).hexdigest()
         watched = [link.document() for link in election.watched(choices)]
         documents = [choice.document() for choice in choices]
         return encode(documents, digest[:16], why, watched=watched, calico=snapshot.calico), profile
 
     def _prepare(self, inputs: Inputs, timed: _TimedInputs) -> tuple[NodeElection, bytes]:
         """Returns the election for the current view of the cluster, and this daemon's encoded profile."""
-        known, members, pools = inputs.snapshot or Snapshot(()), timed.members or (), inputs.pools
+        snapshot, members, pools = inputs.snapshot or Snapshot(()), timed.members or (), inputs.pools
         decoded = {
             content: self._decoded.get(content) or decode_profile(content) for _, _, content in members
         }
@@ -309,17 +311,19 @@ class ElectionState:
         cluster = ClusterView(
             nodes={},
             live=timed.live,
-            profiles={name: found for name, _, content in members if (found := decoded[content])},
+            profiles={
+                name: member_profile for name, _, content in members if (member_profile := decoded[content])
+            },
             hosts={name: address for name, host, _ in members if (address := _parse_address(host))},
-            servers=[ip_address(text) for text in known.servers],
+            servers=[ip_address(text) for text in snapshot.servers],
             reported=tuple(filter(None, map(_parse_address, inputs.node_addresses))),
             gateways=inputs.report.gateways if inputs.report else (),
             abandoned=timed.abandoned,
         )
-        others = {entry for service in known.services for entry in service.announcers}
+        others = {entry for service in snapshot.services for entry in service.announcers}
         rules, profile = PoolRules(pools.pools, others), b""
         if timed.own is not None:
-            own = rules.applied(with_relevant_conflicts(timed.own, cluster), dict(pools.labels))
+            own = rules.apply_to_profile(with_relevant_conflicts(timed.own, cluster), dict(pools.labels))
             terms = self._update_terms(own, cluster, has_report=inputs.report is not None)
             profile = encode_profile(own._replace(terms=terms), CONTENT_BYTES_MAX)
             published = decode_profile(profile) or own

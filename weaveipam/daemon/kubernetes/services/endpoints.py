@@ -131,9 +131,9 @@ class EndpointCache:
             batch = next((batch for batch in self._batches if len(batch.names & wanted) < NAMES_MAX), None)
             if batch is None:
                 self._batches.append(batch := _Batch())
-            kept = batch.names & wanted
-            room = NAMES_MAX - len(kept)
-            names, missing = kept.union(missing[:room]), missing[room:]
+            current_names = batch.names & wanted
+            room = NAMES_MAX - len(current_names)
+            names, missing = current_names.union(missing[:room]), missing[room:]
             if batch.task is not None:
                 batch.task.cancel()
             selector, listed = f"{SERVICE_NAME} in ({','.join(sorted(names))})", asyncio.Event()

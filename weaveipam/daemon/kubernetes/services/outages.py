@@ -9,7 +9,7 @@ from weaveipam.client.documents import OUTAGE_S
 from weaveipam.client.responses import Announcement
 
 
-class Announcing(NamedTuple):
+class AnnouncementState(NamedTuple):
     """What one daemon knows about the announcements of the whole cluster."""
 
     outages: Sequence[Announcement] = ()

@@ -61,16 +61,18 @@ class Presence:
         profiles, live = cluster.profiles, cluster.live
         self.own = profiles.get(me, NodeProfile())
         watchers = [node.probe_results for name, node in profiles.items() if node.is_running and name in live]
-        self.unheard = frozenset(address for found in watchers for address in (*found.quiet, *found.silent))
+        self.unresponsive = frozenset(
+            address for results in watchers for address in (*results.quiet, *results.silent)
+        )
         """The node addresses that any watcher reports as quiet or silent."""
         # A node ignores reports about itself, because the watcher's link may be the broken one.
-        self.quiet = self.unheard - {own.ip for link in self.own.links for own in link.addresses}
-        """The subset of `unheard` that belongs to other nodes, which lose their `fast_failover` addresses."""
-        self.silent = self.quiet.intersection(address for found in watchers for address in found.silent)
+        self.quiet = self.unresponsive - {own.ip for link in self.own.links for own in link.addresses}
+        """The `unresponsive` addresses of other nodes. Those nodes lose their `fast_failover` addresses."""
+        self.silent = self.quiet.intersection(address for results in watchers for address in results.silent)
         """The subset of `quiet` that is reported as silent. Those nodes lose all their Service addresses."""
         self.names = names_by_hardware(profiles)
         """The name of the node that has each MAC address."""
-        deaf = {address for found in watchers for address in found.deaf}
+        deaf = {address for results in watchers for address in results.deaf}
         lost = profiles.keys() - live
         self.absent = frozenset(
             name
@@ -86,14 +88,14 @@ class Presence:
         These are dead members that are not deaf, and live members that are paused or have a quiet link.
         """
         self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
-        self.is_outside = self._is_deaf or has_lost_majority(cluster)
+        self.may_seem_dead = self._is_deaf or has_lost_majority(cluster)
         """
         Whether the other nodes may consider this node dead, because it is deaf or cannot reach most of them.
         """
 
     def yields_to(self, holder: str) -> bool:
         """Returns whether this node, although it has elected itself, leaves an address with `holder`."""
-        return self._is_deaf or (self.is_outside and holder in self.absent)
+        return self._is_deaf or (self.may_seem_dead and holder in self.absent)
 
 
 def has_lost_majority(cluster: ClusterView) -> bool:

@@ -75,11 +75,11 @@ class Circles:
             if name in cluster.abandoned:
                 continue
             for link in node.links:
-                if found := _main_address(link):
+                if main_address := _main_address(link):
                     # Order by hash, because nodes with similar names often share a rack, and so a power
                     # supply.
-                    circles.setdefault(found[0], []).append(
-                        _CircleEntry(crc32(name.encode()), name, link, found[1])
+                    circles.setdefault(main_address[0], []).append(
+                        _CircleEntry(crc32(name.encode()), name, link, main_address[1])
                     )
         self._circles = {
             network: sorted(circle, key=lambda entry: entry[:2])

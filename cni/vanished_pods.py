@@ -241,7 +241,7 @@ class VanishedPodDetector:
         else:
             attachment.missing_count += 1
         if evidence.result_names and name not in evidence.result_names and not attachment.has_seen_netns:
-            # Without a namespace that was ever seen, no later check could prove a leak.
+            # Its network namespace was never seen, so no later check could prove a leak.
             del self._attachments[name]
 
     async def _release(self, name: str, attachment: SeenAttachment) -> None:

@@ -80,7 +80,7 @@ async def _list_replicas(ask: Ask, _request: web.Request, params: Fields) -> web
 
 async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[NameList]:
     """
-    Fetches the replicas of a member's records from enough holders that none of the records can be missing.
+    Fetches the replicas of a member's records from a quorum of the members that hold them.
 
     Normally, that is a majority of the electors. But if the member is itself an elector and there is at most
     one other elector, its replicas may be on a member that is not an elector. Only the member itself knows

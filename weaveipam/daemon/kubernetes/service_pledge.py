@@ -1,10 +1,10 @@
 """
 Lets the controller assign Service addresses safely while the daemon that owns them is down.
 
-Normally, the controller allocates each Service address from the daemon that owns it. If that daemon is down,
-the controller assigns the address anyway, and allocates it later. That is safe only if the daemon cannot have
-given the same address to another client, such as a pod or a VM. This module is the daemon's side of the
-protocol that guarantees it (see `weaveipam.kube.service_ledger`):
+Normally, the controller allocates an address before it assigns it to a Service, which requires the address's
+owner. If that daemon is down, the controller assigns the address anyway, and allocates it later. That is safe
+only if the daemon cannot have allocated the same address to another client, such as a pod or a VM. This
+module is the daemon's side of the protocol that guarantees it (see `weaveipam.kube.service_ledger`):
 
 - The *ledger* is a ConfigMap that the daemons and the controller all write to.
 - An *unrecorded* address is one that a Service already has, but that is not allocated at any daemon yet. The

@@ -267,7 +267,8 @@ async def test_real_namespaces_are_missed(
         await host.add(path.name)
     host.vanished._interval_s = 0.01
     running = asyncio.ensure_future(host.vanished.run())
-    await until(lambda: [True] * 2 == [attachment.seen for attachment in host.vanished._attachments.values()])
+    attachments = host.vanished._attachments
+    await until(lambda: [True] * 2 == [attachment.has_seen_netns for attachment in attachments.values()])
     await asyncio.to_thread(subprocess.run, ["ip", "netns", "delete", gone.name], check=True)
     (host.results / f"net-{gone.name}-eth0").unlink()
     await until(lambda: len(host.allocator.held) == 1)

@@ -69,7 +69,7 @@ class World:
         (request,) = (
             message for message in asked if isinstance(message, SpaceRequest) and message.within == (what,)
         )
-        self.recovery.refused(HEADER, SpaceRefusal(request.request, RefusalReason.TAKEN, held), 0.0)
+        self.recovery.handle_refusal(HEADER, SpaceRefusal(request.request, RefusalReason.TAKEN, held), 0.0)
 
     def see(self, peer: Peer, state: MemberState) -> None:
         """A member appears, and then gets a state."""

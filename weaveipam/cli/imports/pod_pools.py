@@ -508,8 +508,9 @@ def _find_conflict(pool: Pool, source_pool: SourcePool) -> str:
     name, overlap = pool["name"], meeting(_of_family(pool["ranges"], source_pool.family), source_pool.range)
     if overlap == (source_pool.range,):
         return ""
+    present = ", ".join(format_ranges(source_pool.family, overlap))
     return (
-        f"pool {name} has a part of these addresses: {', '.join(format_ranges(source_pool.family, overlap))}. "
+        f"pool {name} has a part of these addresses: {present}. "
         f"Give it all of them with weaveipam pool change {name} --range, and import again"
     )
 

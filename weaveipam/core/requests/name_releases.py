@@ -5,7 +5,8 @@ The electors (voting members) store a replica of each sticky name. If this daemo
 learned of the release, they would restore the name with its old addresses.
 
 A sticky name that no container uses is *idle*, and its addresses are allocated to an internal key that
-consists of the prefix `IDLE_NAME_PREFIX` and the name. A client releases the name by releasing that key or its address.
+consists of the prefix `IDLE_NAME_PREFIX` and the name. A client releases the name by releasing that key or
+its address.
 """
 
 from __future__ import annotations

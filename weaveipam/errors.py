@@ -16,7 +16,12 @@ class WeaveipamError(Exception):
 
 
 class ConfigError(WeaveipamError):
-    """The operator's flags or configuration are invalid, so the daemon does not start."""
+    """
+    The flags, configuration or credentials of a weaveipam program are invalid or unusable.
+
+    At startup, this error usually ends the program. A running program can also raise and handle it, for
+    example when it reloads its configuration or reads its Kubernetes credentials.
+    """
 
 
 class RequestError(ValueError):

@@ -1,10 +1,10 @@
 """
 Checks that a daemon does not forget an allocation that it has acknowledged to a client.
 
-The test is the key's release, whose response must list the addresses that were allocated. There are two
-exceptions: any allocation may be lost with a disk, and a pod's allocation may be lost in a power failure,
-which ends the pod too. A *durable* allocation, such as that of a virtual machine, must survive a power
-failure.
+The checker detects a lost allocation when the client releases its key, because the daemon's response must
+list every address that was allocated to the key. Two kinds of loss are permitted: any allocation may be lost
+with a disk, and a pod's allocation may be lost in a power failure, which terminates the pod too. A *durable*
+allocation, such as that of a virtual machine, must survive a power failure.
 
 A daemon that leaves the cluster must transfer its durable allocations to another daemon, and must not leave
 while a pod holds an address.

@@ -1,8 +1,9 @@
 """
-Draws the timeline of a run: cluster-wide events at the top, and a lane for each machine below them.
+Draws the timeline of a simulation: cluster-wide events at the top, and a lane for each machine below.
 
-A lane shows when its machine was running, and the events (marks) that affected it. With more than `LANES_MAX`
-machines, each lane stands for a group of machines and shows how many of them were running.
+A lane shows when its machine was running, and the events that affected it, such as crashes and pauses. The
+simulator records each event as a `Mark`. With more than `LANES_MAX` machines, each lane stands for a group of
+machines and shows how many of them were running.
 """
 
 from __future__ import annotations
@@ -21,19 +22,20 @@ from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart
 
 LANES_MAX = 60
-"""The most machines that get a lane each."""
+"""The maximum number of machines that get a lane each."""
 GROUPS_MAX = 40
-"""The most lanes when machines are grouped."""
+"""The maximum number of lanes when machines are grouped."""
 LANES_TALL_MAX = 20
+"""The maximum number of machines whose lanes have the full height."""
 LANE_PX, LOW_LANE_PX = 18.0, 13.0
 """The height of a lane in pixels, and the reduced height for more than `LANES_TALL_MAX` machines."""
 LABEL_SLOTS = 25
 """The number of slots across the chart's width. Violations in the same slot share one label."""
 
 _STOP_KINDS = ("crash", "stop", "power-cut", "pause")
-"""The kinds of mark at which a machine stops running."""
+"""The kinds of event at which a machine stops running."""
 _START_KINDS = ("start", "join")
-"""The kinds of mark at which a machine starts running."""
+"""The kinds of event at which a machine starts running."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +60,7 @@ class Lane:
 
 
 def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
-    """Draws the legend, the timeline, and a table of all marks."""
+    """Draws the legend, the timeline, and a table of all events."""
     top = 18 if scene.violations else 4
     rows = bar_rows(scene.marks, scene.axis.end)
     lanes = lanes_of(chart.machines, top + height_of(rows) + 6)
@@ -73,6 +75,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
         text=_describe(chart),
         height_px=height,
         ticks=scene.axis.ticks,
+        # Shapes stretch with the width of the page, while text and icons keep their size.
         stretched=many([context.stretched, *(_draw_lane(chart, lane, scene, palette) for lane in lanes)]),
         upright=many([bars, context.upright, icons, _draw_violation_numbers(scene)]),
         names=many([bar_names, *(_draw_name(lane) for lane in lanes)]),
@@ -98,16 +101,17 @@ def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
 
 def running_spans(chart: Chart, machine_index: int, end: float) -> list[tuple[float, float]]:
     """
-    Returns the periods, in seconds, during which the machine with the index `place` was running.
+    Returns the periods during which a machine was running, as pairs of start and end time in seconds.
 
-    The samples show only that a machine started or stopped between two of them. If a mark explains the
-    change, its exact time is used, and otherwise the time of the later sample.
+    The samples show only that a machine started or stopped between two of them. If an event explains the
+    change, its exact time is used, and otherwise the time of the later sample. If the machine is still
+    running at the last sample, its final period lasts until `end`.
     """
     name = chart.machines[machine_index]
     marks = [mark for mark in chart.marks if name in mark.machines or not mark.machines]
     ends = [mark.at for mark in marks if mark.kind in _STOP_KINDS]
     begins = [mark.at for mark in marks if mark.kind in _START_KINDS]
-    # A pause mark without a duration can stand for either the start or the end of the pause.
+    # A pause event without a duration can stand for either the start or the end of the pause.
     begins += [mark.at if mark.until is None else mark.until for mark in marks if mark.kind == "pause"]
     spans: list[tuple[float, float]] = []
     since: float | None = None
@@ -151,7 +155,7 @@ def _draw_lane(chart: Chart, lane: Lane, scene: Scene, palette: Palette) -> Mark
 
 
 def _draw_lasting_events(name: str, lane: Lane, scene: Scene) -> list[Markup]:
-    """Draws a machine's pauses as hollow bars, and its other lasting events as lines below its bar."""
+    """Draws a machine's events that have a duration: pauses as hollow bars, and others as underlines."""
     drawn = []
     for mark in scene.marks:
         if mark.until is None or name not in mark.machines or (is_bar(mark) and mark.kind != "slow"):
@@ -201,6 +205,7 @@ def _draw_violation_numbers(scene: Scene) -> Markup:
 
 
 def _draw_legend(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup:
+    # Each state is a pair of a CSS class, which styles the swatch, and its label.
     states = (
         [("crowd", "share of the group that is running")]
         if grouped

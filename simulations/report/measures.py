@@ -1,7 +1,9 @@
 """
-Draws the time series charts of a run: address usage, responses, disagreement, ring size and traffic.
+Draws the time series charts of a run: address usage, responses, ring divergence, ring size and traffic.
 
-Each chart also adds its values to a `Readings` object, from which the page's script builds the tooltips.
+Each chart also adds its values to a `Readings` object, from which the page's script builds the tooltips. The
+strings passed as `plot` and `class_`, and those that start with `area-` or `line-`, are identifiers for that
+script and for the style sheet.
 """
 
 from __future__ import annotations
@@ -39,11 +41,11 @@ from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart
 
 POINTS_MAX = 600
-"""The most samples in a full-width chart."""
+"""The maximum number of samples in a full-width chart."""
 SMALL_POINTS_MAX = 120
-"""The most samples in the small chart of one machine."""
+"""The maximum number of samples in the small chart of one machine."""
 SMALL_MACHINES_MAX = 60
-"""The most machines that get a chart each. Above that, one chart shows the minimum, median and maximum."""
+"""The maximum number of machines that get a chart each. Larger clusters get one summary chart."""
 HEIGHT_PX = 110
 """The height in pixels of a regular chart."""
 LOW_PX = 64
@@ -51,7 +53,7 @@ LOW_PX = 64
 SMALL_PX = 40
 """The height in pixels of the small chart of one machine."""
 HALF_PX_MIN = 24
-"""The minimum height in pixels of the part of the response chart that shows rejections, if there are any."""
+"""The minimum height in pixels of the part of the response chart that shows refusals, if there are any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,14 +169,15 @@ class Measures:
         )
 
     def draw_responses(self) -> Markup:
-        """Draws allocations per second above the axis, and rejections per second below it."""
+        """Draws allocations per second above the axis, and refusals (failed requests) per second below it."""
+        # `given` and `refused` are running totals of the successful and the failed allocation requests.
         allocated = rates([sample.given for sample in self._samples], self._samples)
         refused = rates([sample.refused for sample in self._samples], self._samples)
         up, down = scale_for(allocated, HEIGHT_PX), scale_for(refused, 0)
         if any(refused):
             share = down.top / (up.top + down.top) if any(allocated) else 0.8
             up, down = Scale(up.top, HEIGHT_PX), Scale(down.top, max(round(HEIGHT_PX * share), HALF_PX_MIN))
-        # The axis is `zero` pixels from the top. Rejections are mirrored into the `low` pixels below it.
+        # The axis is `axis_y` pixels from the top. Refusals are mirrored into the `lower_px` pixels below it.
         zero, low = up.height_px, down.height_px
         above = self._points(allocated, up)
         below = [(x, round(zero + low - y, 1)) for x, y in self._points(refused, down)]
@@ -205,6 +208,7 @@ class Measures:
 
     def draw_divergence(self) -> Markup:
         """Draws the number of different rings that the running daemons hold, which is 1 when they agree."""
+        # `Sample.opinions` is the number of distinct rings at the time of a sample.
         values = peaks(self._chart, self._samples, "opinions")
         scale = scale_for([*values, 2.0], LOW_PX)
         points = self._points(values, scale)

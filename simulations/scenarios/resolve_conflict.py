@@ -1,9 +1,9 @@
 """
-A restored host transfers addresses twice, because no daemon that it can reach knows of the first time.
+A host that is restored from an old snapshot transfers the same addresses a second time.
 
 One daemon is down while the others take over addresses from a host. That host is then restored from an older
-snapshot, and can reach only the daemon that missed those transfers. It gives the same addresses to that
-daemon, so they have two owners when the network heals.
+snapshot, and can reach only the daemon that missed those transfers. Neither of them knows that the addresses
+have moved, so the host transfers them to that daemon, and they have two owners when the network heals.
 
 The conflict itself cannot be prevented. All daemons must keep allocating despite it, and no duplicate IP may
 remain once the clients have released their addresses.

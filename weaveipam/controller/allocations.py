@@ -251,9 +251,11 @@ class DaemonAllocations:
 
     async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
         """
-        Ensures that the given address is a key's only allocation, and releases any others.
+        Ensures that a key has the given address, and tries to release its other allocations.
 
-        Raises the same errors as `allocate` and `release`.
+        Other allocations can remain, because a RefusedError from their release is ignored unless they block
+        the new allocation. Use `has_only` to find out whether to retry. Otherwise, this raises the same
+        errors as `allocate` and `release`.
         """
         others = [existing for existing in self._allocations_of(key) if not existing.is_at(ip, network)]
         if len(others) < len(self._allocations_of(key)):
@@ -320,10 +322,11 @@ class DaemonAllocations:
         Updates the controller's pools and networks so that every wanted address is in a pool.
 
         Pools and networks are created, changed or deleted as needed. Addresses that already belong to another
-        pool stay in that pool.
+        pool stay in that pool. If shrinking a pool or deleting a pool or network is rejected, usually because
+        an address is still in use, the error is ignored and the next call retries.
 
         Raises:
-            RefusedError: the members did not agree to a change.
+            RefusedError: the daemon is not ready, or a pool could not be created or extended.
         """
         async with self._sync_lock:
             await self.refresh_pools()

@@ -110,7 +110,11 @@ class RefusalTracker:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no client is tracked, so that callers can skip `note_success`."""
+        """
+        Whether the tracker has no groups of rejections, so that callers can skip `note_success`.
+
+        A group whose clients have all succeeded still counts until `counts` or `problems` prunes it.
+        """
         return not self._groups
 
     def note_response(self, request: Allocate, response: Response) -> None:

@@ -1,4 +1,9 @@
-"""Detects whether anything enforces NetworkPolicies, so that users can be warned if theirs have no effect."""
+"""
+Reads whether NetworkPolicies are declared as enforced, so that users can be warned if they are not.
+
+This module only checks the annotation `ENFORCED_BY` on weaveipam's DaemonSet. It does not verify that a
+policy enforcer is actually running.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,7 @@ class Enforcement(NamedTuple):
     """The state of NetworkPolicy enforcement. The default values mean that there is nothing to report."""
 
     is_missing: bool = False
-    """Whether weaveipam is installed, but nothing enforces policies."""
+    """Whether weaveipam is installed, but its DaemonSet does not declare a policy enforcer."""
     is_ours: bool = False
     """Whether the bundled enforcer, `ENFORCER`, is enabled."""
     is_migrating: bool = False

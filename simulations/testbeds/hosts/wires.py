@@ -51,6 +51,7 @@ class Wires(Closable):
     """
     A set of cables, and the thread that forwards their frames until this object is closed.
 
+    >>> from simulations.testbeds.hosts.namespaces import Lab
     >>> with Wires() as wires, Lab(wires.cable) as lab:  # doctest: +SKIP
     ...     lab.add_host("a", "172.30.0.11/24")
     ...     wires.slow("to-a", delay_s=0.05, bytes_per_s=0)

@@ -57,9 +57,10 @@ def processes(group: str, part: str) -> list[int]:
 
 def remove(group: str) -> None:
     """
-    Removes a cgroup and its descendants after their processes have exited. Safe to call more than once.
+    Tries to remove a cgroup and its descendants once their processes have exited.
 
-    If they were left behind, the next kubelet that uses this cgroup would spend a minute cleaning them up.
+    If they cannot be removed within `_REMOVAL_S` seconds, this gives up silently. The next kubelet that uses
+    the cgroup then spends a minute cleaning them up. It is safe to call this more than once.
     """
     deadline = time.monotonic() + _REMOVAL_S
     # In hybrid mode, runc also creates the group in a v2 hierarchy that has no controllers.

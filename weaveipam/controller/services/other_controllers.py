@@ -42,7 +42,7 @@ class Verdict(NamedTuple):
     pauses: bool = False
     """Whether to back off, and leave the other controller's addresses in the status for now."""
     after_s: float | None = None
-    """Seconds after which the Service must be judged again even if nothing changes, or None."""
+    """Seconds after which to reconcile the Service again even if it does not change, or None for no timer."""
 
 
 @dataclass(slots=True)
@@ -68,8 +68,13 @@ class Contests:
         """
         Returns whether to adopt the addresses that another controller has written over ours.
 
-        If our groups or pools contain them, PureLB or MetalLB has served the Service in the meantime. Its
-        addresses are adopted unless the Service is already contested.
+        The new addresses qualify if each of them is in one of our groups or pools, or came from an external
+        IPAM. That suggests that PureLB or MetalLB has served the Service in the meantime, from the same
+        addresses that we manage. The Service then keeps its new addresses, instead of changing them a second
+        time.
+
+        Nothing is adopted if the Service is already contested, because the other controller is probably still
+        running.
         """
         written = service.without_record()
         new = [ip for ip in written.addresses if ip not in service.addresses]
@@ -88,7 +93,7 @@ class Contests:
         )
 
     def judge(self, service: Service, now: float) -> Verdict:
-        """Returns the verdict for a Service that this controller serves. `now` is in seconds."""
+        """Returns whether a Service that we serve is contested, and how long to wait. `now` is in seconds."""
         contest = self._contests.get(service.key)
         # An earlier leader may already have marked the Service as contested.
         if contest is None and (condition := condition_of(service.item, CONTESTED)):

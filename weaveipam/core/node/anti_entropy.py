@@ -2,12 +2,12 @@
 Anti-entropy: two members compare their rings and membership tables, and exchange the differences.
 
 This repairs whatever gossip has failed to deliver. A *ring* maps the addresses of one network and family to
-their owners, and its entries are called *statements* or *runs*.
+their owners. Each of its entries is a `Run`, which assigns a range of consecutive addresses to one owner.
 
 `weaveipam.core.gossip.reconcile` implements the comparison, and this module supplies the *tables* to compare:
-one for each ring, and the membership table, whose name is None. The members exchange digests of the tables,
-and then *shares*, which contain the entries that differ. A starting node uses the same mechanism to request
-everything that it lacks, with a `Sync`.
+one for each ring, and the membership table, whose name is None. The members first exchange digests of the
+tables, and then deltas with the entries that differ (the messages `RingShare` and `MemberShare`). A starting
+node uses the same mechanism to request everything that it lacks, with a `Sync` message.
 """
 
 from __future__ import annotations
@@ -35,7 +35,11 @@ from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.requests.address_manager import AddressManager
 
 REPLY_MARGIN = 4096
-"""How many entries and fingerprints the replies to one packet may contain, beyond twice all entries."""
+"""
+The fixed part of the limit on the entries and fingerprints that are sent in reply to one packet.
+
+The limit is this margin plus twice the total number of entries in this node's tables.
+"""
 RINGS_PER_ROTATION = 32
 """How many unchanged rings a comparison includes besides the changed ones. The rings take turns."""
 DECISION_WEIGHT = 0x9E3779B97F4A7C15
@@ -53,13 +57,13 @@ class AntiEntropy:
         self._manager = manager
         self._rng = rng
         self._reply_size = 0
-        """The number of statements and fingerprints sent in reply to the current packet."""
+        """The number of entries and fingerprints sent in reply to the current packet."""
         self._merge_counts: dict[RingId, int] = {}
         """The merge count of each ring when this node last started a comparison."""
         self._rotation_start = 0
         """The index of the first ring in the next rotation."""
         self._entry_count: int | None = None
-        """The number of statements in all tables, or None if they have not been counted for this packet."""
+        """The number of entries in all tables, or None if they have not been counted for this packet."""
 
     @property
     def fingerprint(self) -> int:
@@ -130,9 +134,10 @@ class AntiEntropy:
         is_newcomer: bool,
     ) -> list[Step]:
         """
-        Merges what a member shares, and replies with what that member lacks.
+        Handles an anti-entropy message: merges any entries in it, and replies with what its sender lacks.
 
-        A newcomer's own state is still incomplete, so it never ends its reply to a `Sync` with `Synced`.
+        `is_newcomer` means that this node's own state is still incomplete. In that case, it does not end its
+        reply to a `Sync` with the confirmation `Synced`.
         """
         steps: list[Step]
         match message:
@@ -143,7 +148,7 @@ class AntiEntropy:
                 responses = reconcile.respond(message, self._table(message.ring), rng)
                 return [self._reply(header, response) for response in responses]
             case Sync():
-                # Send decisions first, because without them the sender may reject the ring statements that
+                # Send decisions first, because without them the sender may reject the ring entries that
                 # follow.
                 steps = [] if self._reply_size else [*self._decisions.missing_config(header, message.number)]
                 steps += [self._reply(header, share, stream=True) for share in self._shares_for_sync(message)]
@@ -154,8 +159,8 @@ class AntiEntropy:
                 learned = self._manager.learn(Ownership(message.ring, message.runs), now)
                 wants_reply = message.asks and not self._is_over_limit()
                 lacking = self._manager.local.rings.missing_from(message) if wants_reply else None
-                # Do not publish these statements. The few other members that lack them get them through their
-                # own comparisons.
+                # Do not gossip these entries. The few other members that lack them get them through their own
+                # comparisons.
                 steps = [step for step in learned if not isinstance(step, Publish)]
                 return steps if lacking is None else [*steps, self._reply(header, lacking)]
             case MemberShare():
@@ -169,7 +174,7 @@ class AntiEntropy:
         return steps if lacking is None else [*steps, self._reply(header, lacking)]
 
     def _shares_for_sync(self, message: Sync) -> Iterator[reconcile.Share]:
-        """Yields what the sender of a `Sync` may lack: parts that differ, and tables that it omitted."""
+        """Yields the deltas for a `Sync`: the parts of tables that differ, and all tables that it omits."""
         for digest in message.digests:
             if self._is_over_limit():
                 return

@@ -125,7 +125,6 @@ def released_name_place(request: Release, released: Sequence[Allocation]) -> Pla
 
 
 def _released_name(request: Release, released: Sequence[Allocation]) -> str:
-    # `waits` is true for the allocation of an idle name.
     if released:
         return released[0].name if released[0].is_idle else ""
     return (

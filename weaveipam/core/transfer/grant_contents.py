@@ -1,18 +1,21 @@
 """
-Moves allocations and cooldowns together with the addresses of a grant, on both sides of a transfer.
+Moves allocations and cooldowns together with their addresses when a range changes its owner.
 
-A *grant* is the message in which one daemon, the *donor*, transfers addresses to another. The donor deletes
-the allocations in those addresses in the same commit that persists the grant. So an allocation is never
-separated from its address.
+One daemon, the donor, transfers address ranges to another, the receiver, in a `Grant` message. This module
+packs the contents of those ranges on the donor (`take_contents`), and unpacks them on the receiver
+(`accept_contents`). The donor deletes the allocations in the same commit that persists the grant, so an
+allocation is never separated from its address.
 
-The receiver may learn of its new range through gossip before the grant arrives, and would then consider the
-allocated addresses free. So if the range comes from a leaving member, or belongs to a sticky name, it is
-*awaited*: the receiver does not use it until it has the grant. The donor *marks* the ring entry of a name's
-range, so that the receiver recognizes it (`ring.changes.is_marked`).
+The change of owner is also recorded in the ring, the replicated map from addresses to owners. Gossip can
+deliver the new ring entry before the grant, and the receiver would then mistake allocated addresses for free
+ones. So the receiver does not use a range that may contain allocations until its grant has arrived, and
+`LocalState.awaited` returns the ranges that are in this state. A range may contain allocations if the donor
+is leaving the cluster, or if it moves with a sticky name (see `state/sticky_names.py`). The donor signals the
+second case in the version number of the ring entry (see `ring.changes.is_marked`).
 
-When the grant arrives, the receiver *restates* the range: it writes a new entry in the ring, with itself as
-the author. That records, even across a crash, that it has accepted the grant. So a retransmitted grant cannot
-restore allocations that have been released in the meantime.
+When the grant of an awaited range arrives, the receiver rewrites the ring entry with itself as the author.
+The new entry is durable proof that the grant was accepted, so even after a crash, a retransmitted grant
+cannot restore allocations that have been released in the meantime.
 """
 
 from __future__ import annotations
@@ -47,9 +50,9 @@ class TransferredContents:
     """The write that must be in the same commit as the grant's record."""
     loans: tuple[Lent, ...] = ()
     """
-    The addresses in the grant that a third member is using (see `state/foreign.py`).
+    The addresses in the grant that a third member is still using (see `state/foreign.py`).
 
-    The grant must list them, because that member may be down, and unable to tell the new owner itself.
+    The grant must list them, because that member may be down, and unable to notify the new owner itself.
     """
 
 
@@ -69,7 +72,8 @@ def take_contents(
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
             for lent in local.loans.meeting(ring, addresses):
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
-                    # The user is about to own these addresses, so it will never report their release.
+                    # The receiver holds this loan and is about to own the addresses, so it will never report
+                    # that it has released them.
                     local.loans.release(receiver, lent.request)
                 elif lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
@@ -85,9 +89,10 @@ def take_contents(
 
 def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
     """
-    Persists that a member is leaving.
+    Persists that a member is leaving the cluster.
 
-    Ranges that the member granted to this daemon earlier are restated, so that they do not become awaited.
+    From now on, every range whose ring entry was written by that member counts as awaited. So this daemon
+    first makes itself the author of the ranges that it has already received from the member.
     """
     changes = []
     if peer not in local.departing:
@@ -123,18 +128,22 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
 
 def resolve_stale_waits(local: LocalState, now: float) -> list[Step]:
     """
-    Makes awaited ranges usable at startup if their grant has already arrived.
+    Makes awaited ranges usable at startup if their grant has in fact already arrived.
 
-    That is the case if the range's sticky name is already here, or if its donor is not leaving and has no
-    name in transit to this daemon.
+    A grant must have arrived if this daemon has received the sticky name that uses the range. It must also
+    have arrived if the donor is not leaving, and this daemon is not waiting for any sticky name from that
+    donor.
 
-    COMPAT(0.2.0, stored): that release accepted the grants of such ranges without restating them.
+    COMPAT(0.2.0, stored): that release accepted such grants without rewriting their ring entries, so the
+    ranges still appear to be awaited.
     """
 
     def has_its_name(allocation: Allocation) -> bool:
         return bool(allocation.name) and local.has_received(*allocation.name_place)
 
     awaited = [(ring, run) for ring, run in local.rings.owned() if local.awaited([run])]
+    # The donors whose grants may still be outstanding. `NAMES` is the range of hidden addresses that
+    # represent sticky names in the ring.
     donors = {run.author for _, run in awaited if run.start in NAMES}.union(local.departing)
     stale = [
         (ring, run.range)
@@ -156,16 +165,21 @@ def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step
 
 
 def parts_of(message: Grant) -> list[Ownership]:
-    """Returns the ownership statements of a grant, one for each ring."""
+    """Returns the ring entries of a grant, grouped into one `Ownership` for each ring."""
     others = (Ownership(part.ring, part.runs) for part in message.also)
     return [Ownership(message.ring, message.runs), *others]
 
 
 def is_accepted_whole(parts: Sequence[Ownership], trusted: Sequence[Ring | None]) -> bool:
     """
-    Returns whether all addresses of a grant have passed the trust filter.
+    Returns whether this daemon may merge the ring entries for all addresses of a grant.
 
-    `parts` has the grant's ring entries, and `trusted` has what the filter has left of each part.
+    `LocalState.trusted` drops the entries that must not be merged, for example because their author is being
+    removed, or because they depend on a decision that this daemon has not learned yet.
+
+    Args:
+        parts: The grant's ring entries, as returned by `parts_of`.
+        trusted: The result of `LocalState.trusted` for each of the parts.
     """
     granted = sum(run.size for part in parts for run in part.runs)
     return sum(run.size for ring in trusted if ring for run in ring) == granted
@@ -173,10 +187,10 @@ def is_accepted_whole(parts: Sequence[Ownership], trusted: Sequence[Ring | None]
 
 def is_withheld(local: LocalState, message: Grant) -> bool:
     """
-    Returns whether a grant contains allocations whose addresses a decision may remove from their pool.
+    Returns whether a grant has allocations in addresses that a pending decision may remove from a pool.
 
-    This daemon has already told the decision's proposer which of those addresses it has in use, so it must
-    not accept more allocations there.
+    This daemon has already reported to the decision's proposer which of those addresses it has in use, so it
+    must not accept more allocations there.
     """
     return any(
         meeting(local.cooldowns.withheld(ring), addresses)
@@ -195,7 +209,7 @@ def accept_contents(
         local: This daemon's state.
         message: The grant.
         donor: The name of the grant's sender.
-        changes: The results of merging the grant's runs, one for each ring.
+        changes: The results of merging the grant's ring entries, one for each ring.
         now: Seconds on the monotonic clock.
     """
     new_ranges = {change.ring: list(change.gained) for change in changes}
@@ -232,14 +246,20 @@ def _cooling_ranges(message: Grant, me: Peer) -> list[CoolingRange]:
 def _restate(
     local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Peer, *, marked: bool = False
 ) -> RingChange:
-    """Makes a new statement that assigns this daemon's ranges to `owner`, which may be itself."""
+    """
+    Writes new ring entries that assign some of this daemon's ranges to `owner`.
+
+    If `owner` is another daemon, this transfers the ranges. If it is this daemon, only the version and author
+    of the entries change, so the ranges cannot count as awaited any more. `marked` signals to the new owner
+    that a sticky name moves with the ranges.
+    """
     grants = (grant(local.rings[ring], addresses, local.me, owner, marked=marked) for addresses in ranges)
     return local.rings.merge(ring, Ring.of([run for change in grants for run in change]))
 
 
 def _awaited_ranges(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
     """Returns the ranges of a grant that are still awaited, according to the current entries of the ring."""
-    # `[2:]` compares the token, owner and author, so it skips pieces that have been restated since.
+    # `[2:]` compares the version, owner and author, so it skips entries that have been rewritten since.
     pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
     return local.awaited(pieces)
 
@@ -253,8 +273,8 @@ def _receive_allocation(
 ) -> tuple[Allocation | None, list[Report]]:
     """Accepts a transferred allocation if its addresses are in `new_ranges`, the newly usable ranges."""
     ranges = allocation.ranges
-    # For a sticky name that no client uses, only the hidden address that stands for the name must be new.
-    # That address comes last.
+    # For an idle sticky name, which no client is using, only the hidden address that represents the name must
+    # be new. That address comes last.
     awaited = ranges[-1:] if allocation.is_idle else ranges
     if any(subtract([addresses], union(new_ranges.get(ring, ()))) for ring, addresses in awaited):
         return None, []  # a retransmitted grant: the allocation may have been released since

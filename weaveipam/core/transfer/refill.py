@@ -1,11 +1,16 @@
 """
 Decides which addresses a daemon prefetches from other daemons, so that clients rarely have to wait.
 
-Such a background request is called a *refill*. A daemon refills the pools in which it is running low, and
-collects its *home ranges*, which only its own node is likely to use (`state/home_ranges.py`). A daemon that
-has just transferred ranges away does not refill that pool until it has used some of its remaining addresses.
+Such a background request is called a *refill*. Refills are planned separately for each *pool slice*
+(`PoolSlice`), which is the part of a pool in one address family. Reserved addresses form a slice of their
+own. There are two reasons for a refill:
 
-Every grant is gossiped to all members. So when a new pool appears, the daemons stagger their first refills
+- The daemon is running low on free addresses in the slice. If it has just donated addresses to another
+  daemon, it waits until it has used some of its remaining addresses.
+- The slice has *home ranges*: addresses that only this node is likely to use, such as a pool whose node
+  selector matches no other node (see `state/home_ranges.py`). The daemon tries to own all of them.
+
+Every transfer is gossiped to all members. So when a new pool appears, the daemons stagger their first refills
 instead of all sending them at the same moment.
 """
 
@@ -21,23 +26,27 @@ from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 REFILL_DOUBLINGS_MAX = 4
-"""How many times the pause between refills doubles while no owner has addresses to spare."""
+"""The maximum number of times that the backoff doubles while no daemon has addresses to spare."""
 HOME_DOUBLINGS_MAX = 8
-"""How many times the pause doubles for a home range, whose addresses other nodes may use for a long time."""
+"""
+The maximum number of times that the backoff doubles for a home range.
+
+This limit is higher, because other nodes may keep using addresses in the range for a long time.
+"""
 
 
 def refill_below(local: LocalState, pool_slice: PoolSlice) -> int:
     """Returns the number of free addresses below which a pool slice is refilled, or 0 if it never is."""
     pool_space = local.pools.spaces[pool_slice]
     # Reserved addresses are requested individually. In a sequential pool, other daemons should use their
-    # lower addresses first. With `per_node`, each node has only its block.
+    # lower addresses first. With `per_node`, a node gets a single block and nothing more.
     if pool_slice.reserved or pool_space.sequential or local.pools[pool_slice.pool].per_node:
         return 0
     return local.settings.watermark(pool_space.owned, pool_space.size)
 
 
 class Refiller:
-    """Builds the queries for refills, which `Searches` then runs."""
+    """Builds the refill queries, which `Searches` then sends to other daemons."""
 
     def __init__(
         self,
@@ -55,20 +64,20 @@ class Refiller:
         self._wanted_ranges = False
         """The value of `Leaver.wants_ranges` at the last call of `take_slices`."""
         self._stagger_ends_at: float | None = None
-        """
-        The end of the period over which first refills are staggered, or None if no pool has changed yet.
-        """
+        """The end of the last time window assigned to a first refill, or None if no pool has changed yet."""
 
     def start_staggering(self, now: float) -> None:
-        """Starts staggering first refills. Call it on a pool change, which reaches all members together."""
+        """Enables staggering. Call it when a pool changes, because all members then refill at once."""
         self._stagger_ends_at = now if self._stagger_ends_at is None else self._stagger_ends_at
 
     def start_time(self, query: SpaceQuery, now: float) -> float:
         """
         Returns when a new refill should start, in seconds on the monotonic clock.
 
-        That is now, unless the pools have changed and this daemon owns nothing in the slice yet. Such a first
-        refill gets a random time, in a period that follows the periods of earlier first refills.
+        Most refills start immediately. The exception is the first refill of a slice after the pools have
+        changed, when this daemon owns nothing in the slice yet. That refill starts at a random time within a
+        window whose length grows with the cluster. If several slices need a first refill, each gets its own
+        window, and the windows follow one another. Requests for home ranges are never delayed.
         """
         if self._stagger_ends_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
@@ -77,7 +86,7 @@ class Refiller:
         return self._stagger_ends_at - turns_s * self._rng.random()
 
     def take_slices(self) -> list[PoolSlice]:
-        """Removes and returns the slices that are queued for a refill check, including deleted ones."""
+        """Removes and returns the slices that are queued for a refill check. Some may no longer exist."""
         pools = self._local.pools
         if self._wanted_ranges != self._leaver.wants_ranges:
             self._wanted_ranges = self._leaver.wants_ranges
@@ -101,5 +110,5 @@ class Refiller:
             return False
         if pool_space.space.free_count >= refill_below(self._local, pool_slice):
             return False
-        # Do not refill a pool that is dedicated to another node, because that node is collecting it.
+        # Leave a pool that is dedicated to another node alone, because that node tries to own all of it.
         return not self._home_ranges.is_for_other_node(pool_slice.pool)

@@ -584,7 +584,8 @@ def routes_of(**handlers: Handler) -> list[web.RouteDef]:
     """
     Returns the routes for the given handlers, which are keyed by operation name.
 
-    Each route checks the token's scope, and rejects URL parameters that its operation does not declare.
+    Each route checks the token's scope, and rejects URL parameters that its operation does not declare. The
+    routes of public operations, such as `GET /metrics`, do neither, and ignore all URL parameters.
     """
     return [_route(name, OPERATIONS[name], handler) for name, handler in handlers.items()]
 

@@ -108,7 +108,7 @@ async def scan_cluster(
 
 
 def api_failure_finding(cause: str) -> Finding:
-    """Returns the finding for an API server that does not respond."""
+    """Returns the finding for a check that could not run because an API request failed or timed out."""
     cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
     return Finding(UNCHECKED, cure, cause)
 

@@ -55,8 +55,8 @@ class Lane:
 
     def box(self, left: int, right: int) -> str:
         """Returns the SVG path of a bar in this lane."""
-        up, down = self.middle - self.height * 0.3, self.middle + self.height * 0.3
-        return f"M{left} {up:g}H{right}V{down:g}H{left}z"
+        top, bottom = self.middle - self.height * 0.3, self.middle + self.height * 0.3
+        return f"M{left} {top:g}H{right}V{bottom:g}H{left}z"
 
 
 def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
@@ -65,10 +65,12 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     rows = bar_rows(scene.marks, scene.axis.end)
     lanes = lanes_of(chart.machines, top + height_of(rows) + 6)
     height = round(lanes[-1].top + lanes[-1].height + 4) if lanes else top + height_of(rows) + 6
-    context = scene.context(height)
+    background = scene.context(height)
     bars, bar_names = draw_bars(rows, scene, top)
-    heights = {chart.machines[machine_index]: lane.middle for lane in lanes for machine_index in lane.members}
-    icons, kinds = draw_icons(scene.marks, heights, scene)
+    lane_centres = {
+        chart.machines[machine_index]: lane.middle for lane in lanes for machine_index in lane.members
+    }
+    icons, icon_kinds = draw_icons(scene.marks, lane_centres, scene)
     area = Area(
         ident=f"{scene.ident}-machines",
         title="Machine timeline",
@@ -76,15 +78,15 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
         height_px=height,
         ticks=scene.axis.ticks,
         # Shapes stretch with the width of the page, while text and icons keep their size.
-        stretched=many([context.stretched, *(_draw_lane(chart, lane, scene, palette) for lane in lanes)]),
-        upright=many([bars, context.upright, icons, _draw_violation_numbers(scene)]),
+        stretched=many([background.stretched, *(_draw_lane(chart, lane, scene, palette) for lane in lanes)]),
+        upright=many([bars, background.upright, icons, _draw_violation_numbers(scene)]),
         names=many([bar_names, *(_draw_name(lane) for lane in lanes)]),
         data=(("plot", "machines"), ("end", f"{scene.axis.end:g}")),
         kind="lanes",
     )
     paused = any(mark.kind == "pause" and mark.until is not None for mark in scene.marks)
-    key = _draw_legend(kinds, grouped=len(chart.machines) > LANES_MAX, paused=paused)
-    return many([key, draw(area), render_event_table(chart.marks)])
+    legend = _draw_legend(icon_kinds, grouped=len(chart.machines) > LANES_MAX, paused=paused)
+    return many([legend, draw(area), render_event_table(chart.marks)])
 
 
 def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
@@ -94,8 +96,8 @@ def lanes_of(machines: Sequence[str], top: float) -> list[Lane]:
     lanes = []
     for row, first in enumerate(range(0, len(machines), per_lane)):
         members = tuple(range(first, min(first + per_lane, len(machines))))
-        ends = dict.fromkeys((machines[members[0]], machines[members[-1]]))
-        lanes.append(Lane(" to ".join(ends), members, top + row * height, height))
+        first_and_last = dict.fromkeys((machines[members[0]], machines[members[-1]]))
+        lanes.append(Lane(" to ".join(first_and_last), members, top + row * height, height))
     return lanes
 
 
@@ -109,22 +111,22 @@ def running_spans(chart: Chart, machine_index: int, end: float) -> list[tuple[fl
     """
     name = chart.machines[machine_index]
     marks = [mark for mark in chart.marks if name in mark.machines or not mark.machines]
-    ends = [mark.at for mark in marks if mark.kind in _STOP_KINDS]
-    begins = [mark.at for mark in marks if mark.kind in _START_KINDS]
+    stop_times = [mark.at for mark in marks if mark.kind in _STOP_KINDS]
+    start_times = [mark.at for mark in marks if mark.kind in _START_KINDS]
     # A pause event without a duration can stand for either the start or the end of the pause.
-    begins += [mark.at if mark.until is None else mark.until for mark in marks if mark.kind == "pause"]
+    start_times += [mark.at if mark.until is None else mark.until for mark in marks if mark.kind == "pause"]
     spans: list[tuple[float, float]] = []
-    since: float | None = None
-    before = 0.0
+    running_since: float | None = None
+    previous_at = 0.0
     for sample in chart.samples:
-        runs = machine_index < len(sample.running) and sample.running[machine_index]
-        if runs and since is None:
-            since = _time_of_change(begins, before, sample.at)
-        elif not runs and since is not None:
-            spans.append((since, _time_of_change(ends, before, sample.at)))
-            since = None
-        before = sample.at
-    return spans if since is None else [*spans, (since, end)]
+        is_running = machine_index < len(sample.running) and sample.running[machine_index]
+        if is_running and running_since is None:
+            running_since = _time_of_change(start_times, previous_at, sample.at)
+        elif not is_running and running_since is not None:
+            spans.append((running_since, _time_of_change(stop_times, previous_at, sample.at)))
+            running_since = None
+        previous_at = sample.at
+    return spans if running_since is None else [*spans, (running_since, end)]
 
 
 def _time_of_change(moments: Iterable[float], before: float, at: float) -> float:
@@ -143,18 +145,18 @@ def _draw_lane(chart: Chart, lane: Lane, scene: Scene, palette: Palette) -> Mark
     spans = running_spans(chart, machine_index, scene.axis.end)
     joined = any(mark.kind == "join" and name in mark.machines for mark in chart.marks)
     joined_at = spans[0][0] if joined and spans else 0.0
-    alive = "".join(lane.box(scene.axis.x(begin), scene.axis.x(end)) for begin, end in spans)
+    running_path = "".join(lane.box(scene.axis.x(begin), scene.axis.x(end)) for begin, end in spans)
     return many(
         [
             hover_area,
             shape(f"M{scene.axis.x(joined_at)} {lane.middle:g}H{WIDTH}", "dead"),
-            el("path", d=alive, class_=f"alive {palette.of_machine(name)}") if alive else None,
-            *_draw_lasting_events(name, lane, scene),
+            el("path", d=running_path, class_=f"alive {palette.of_machine(name)}") if running_path else None,
+            *_draw_event_durations(name, lane, scene),
         ]
     )
 
 
-def _draw_lasting_events(name: str, lane: Lane, scene: Scene) -> list[Markup]:
+def _draw_event_durations(name: str, lane: Lane, scene: Scene) -> list[Markup]:
     """Draws a machine's events that have a duration: pauses as hollow bars, and others as underlines."""
     drawn = []
     for mark in scene.marks:
@@ -213,12 +215,12 @@ def _draw_legend(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup
     )
     if paused and not grouped:
         states.append(("held", "paused"))
-    entries = [el("span", el("i", class_=f"state {name}"), text) for name, text in states]
+    entries = [el("span", el("i", class_=f"state {swatch_class}"), text) for swatch_class, text in states]
     return el("div", many(entries), icon_legend(kinds), class_="key", aria_hidden="true")
 
 
 def _describe(chart: Chart) -> str:
     """Returns a text description of the timeline for screen readers."""
     kinds = dict.fromkeys(mark.kind for mark in chart.marks)
-    happened = (noun(sum(mark.kind == kind for mark in chart.marks), f"{kind} mark") for kind in kinds)
-    return f"{noun(len(chart.machines), 'machine')}; {', '.join(happened) or 'nothing happened to them'}."
+    event_counts = (noun(sum(mark.kind == kind for mark in chart.marks), f"{kind} mark") for kind in kinds)
+    return f"{noun(len(chart.machines), 'machine')}; {', '.join(event_counts) or 'nothing happened to them'}."

@@ -69,10 +69,10 @@ class Sketch:
     lines: Sequence[Line]
     """The series whose values appear in the tooltips."""
     height_px: int
-    values: Sequence[tuple[float, str]]
+    grid: Sequence[tuple[float, str]]
     """The horizontal grid lines. See `Area.values`."""
     shapes: Markup
-    key: tuple[tuple[str, str], ...] = ()
+    legend: tuple[tuple[str, str], ...] = ()
     """The legend, as pairs of a CSS class and its label."""
 
 
@@ -92,9 +92,9 @@ class Measures:
         """Draws the used and free addresses of the whole cluster as stacked areas."""
         used = [sum(sample.used) for sample in self._samples]
         free = [sum(sample.free) for sample in self._samples]
-        both = [a + b for a, b in zip(used, free, strict=True)]
-        scale = scale_for(both, HEIGHT_PX)
-        below, above = self._points(used, scale), self._points(both, scale)
+        totals = [a + b for a, b in zip(used, free, strict=True)]
+        scale = scale_for(totals, HEIGHT_PX)
+        below, above = self._points(used, scale), self._points(totals, scale)
         return self._render(
             Sketch(
                 plot="space",
@@ -103,11 +103,11 @@ class Measures:
                 text=f"{describe_series('Used', used)} {describe_series('Free', free)}",
                 lines=[Line("used", used), Line("free", free)],
                 height_px=HEIGHT_PX,
-                values=grid_lines(scale),
+                grid=grid_lines(scale),
                 shapes=many(
                     [_area_between(above, below, "area-free"), _area_between(below, HEIGHT_PX, "area-used")]
                 ),
-                key=(("area-used", "used"), ("area-free", "free")),
+                legend=(("area-used", "used"), ("area-free", "free")),
             )
         )
 
@@ -136,8 +136,8 @@ class Measures:
         colour = self._palette.of_machine(name)
         self.readings.add(plot, "small", [used, free])
         below = [(x, scale.y(value)) for x, value in zip(edges, used.values, strict=True)]
-        both = (a + b for a, b in zip(used.values, free.values, strict=True))
-        above = [(x, scale.y(value)) for x, value in zip(edges, both, strict=True)]
+        totals = (a + b for a, b in zip(used.values, free.values, strict=True))
+        above = [(x, scale.y(value)) for x, value in zip(edges, totals, strict=True)]
         area = Area(
             ident=f"{self._scene.ident}-{plot}",
             title=f"Addresses of {name} over time",
@@ -173,45 +173,50 @@ class Measures:
         # `given` and `refused` are running totals of the successful and the failed allocation requests.
         allocated = rates([sample.given for sample in self._samples], self._samples)
         refused = rates([sample.refused for sample in self._samples], self._samples)
-        up, down = scale_for(allocated, HEIGHT_PX), scale_for(refused, 0)
+        upper_scale, lower_scale = scale_for(allocated, HEIGHT_PX), scale_for(refused, 0)
         if any(refused):
-            share = down.top / (up.top + down.top) if any(allocated) else 0.8
-            up, down = Scale(up.top, HEIGHT_PX), Scale(down.top, max(round(HEIGHT_PX * share), HALF_PX_MIN))
+            share = lower_scale.top / (upper_scale.top + lower_scale.top) if any(allocated) else 0.8
+            upper_scale, lower_scale = (
+                Scale(upper_scale.top, HEIGHT_PX),
+                Scale(lower_scale.top, max(round(HEIGHT_PX * share), HALF_PX_MIN)),
+            )
         # The axis is `axis_y` pixels from the top. Refusals are mirrored into the `lower_px` pixels below it.
-        zero, low = up.height_px, down.height_px
-        above = self._points(allocated, up)
-        below = [(x, round(zero + low - y, 1)) for x, y in self._points(refused, down)]
-        base = [(x, zero) for x, _ in above]
-        lower = [(zero + low - y, text) for y, text in grid_lines(down, 1)[1:]] if low else []
+        axis_y, lower_px = upper_scale.height_px, lower_scale.height_px
+        above = self._points(allocated, upper_scale)
+        below = [(x, round(axis_y + lower_px - y, 1)) for x, y in self._points(refused, lower_scale)]
+        base = [(x, axis_y) for x, _ in above]
+        lower_grid = (
+            [(axis_y + lower_px - y, text) for y, text in grid_lines(lower_scale, 1)[1:]] if lower_px else []
+        )
         shapes = many(
             [
                 _area_between(above, base, "area-given"),
-                _area_between(below, base, "area-refused") if low else None,
-                shape(f"M0 {zero:g}H{WIDTH}", "zero"),
+                _area_between(below, base, "area-refused") if lower_px else None,
+                shape(f"M0 {axis_y:g}H{WIDTH}", "zero"),
             ]
         )
-        most, worst = max(allocated, default=0), max(refused, default=0)
+        max_allocated, max_refused = max(allocated, default=0), max(refused, default=0)
         return self._render(
             Sketch(
                 plot="answers",
                 title="Responses",
                 unit="per second",
-                text=f"The samples peak at {number(most)} allocations and {number(worst)} refusals per "
-                "second.",
+                text=f"The samples peak at {number(max_allocated)} allocations and "
+                f"{number(max_refused)} refusals per second.",
                 lines=[Line("allocations", allocated, "/s"), Line("refusals", refused, "/s")],
-                height_px=round(zero + low),
-                values=[*grid_lines(up), *lower],
+                height_px=round(axis_y + lower_px),
+                grid=[*grid_lines(upper_scale), *lower_grid],
                 shapes=shapes,
-                key=(("area-given", "allocations"), ("area-refused", "refusals, downwards")),
+                legend=(("area-given", "allocations"), ("area-refused", "refusals, downwards")),
             )
         )
 
     def draw_divergence(self) -> Markup:
         """Draws the number of different rings that the running daemons hold, which is 1 when they agree."""
         # `Sample.opinions` is the number of distinct rings at the time of a sample.
-        values = peaks(self._chart, self._samples, "opinions")
-        scale = scale_for([*values, 2.0], LOW_PX)
-        points = self._points(values, scale)
+        ring_counts = peaks(self._chart, self._samples, "opinions")
+        scale = scale_for([*ring_counts, 2.0], LOW_PX)
+        points = self._points(ring_counts, scale)
         agreed = sum(sample.opinions == 1 for sample in self._chart.samples)
         base = [(x, max(scale.y(1), y)) for x, y in points]
         return self._render(
@@ -220,10 +225,10 @@ class Measures:
                 title="Ring divergence",
                 unit="distinct rings; 1 means that all daemons agree",
                 text=f"All daemons agreed in {count(agreed)} of {noun(len(self._chart.samples), 'sample')}; "
-                f"there were at most {count(max(values, default=0))} different rings.",
-                lines=[Line("different rings", values)],
+                f"there were at most {count(max(ring_counts, default=0))} different rings.",
+                lines=[Line("different rings", ring_counts)],
                 height_px=LOW_PX,
-                values=_integer_grid_lines(scale),
+                grid=_integer_grid_lines(scale),
                 shapes=many(
                     [
                         _area_between(points, base, "area-opinions"),
@@ -235,18 +240,18 @@ class Measures:
 
     def draw_ring_size(self) -> Markup:
         """Draws the number of contiguous ranges (runs) in the largest ring."""
-        values = peaks(self._chart, self._samples, "runs")
-        scale = scale_for(values, LOW_PX)
+        run_counts = peaks(self._chart, self._samples, "runs")
+        scale = scale_for(run_counts, LOW_PX)
         return self._render(
             Sketch(
                 plot="runs",
                 title="Runs of the largest ring",
                 unit="",
-                text=describe_series("Runs", values),
-                lines=[Line("runs", values)],
+                text=describe_series("Runs", run_counts),
+                lines=[Line("runs", run_counts)],
                 height_px=LOW_PX,
-                values=_integer_grid_lines(scale),
-                shapes=shape(step_path(self._points(values, scale), WIDTH), "line-plain"),
+                grid=_integer_grid_lines(scale),
+                shapes=shape(step_path(self._points(run_counts, scale), WIDTH), "line-plain"),
             )
         )
 
@@ -267,47 +272,47 @@ class Measures:
     def _spread_sketch(self, spread: Spread, *, line_unit: str = "", **labels: str) -> Sketch:
         """Returns a chart with a line for the median, over a band from the minimum to the maximum."""
         scale = scale_for(spread.most, HEIGHT_PX)
-        most, least = self._points(spread.most, scale), self._points(spread.least, scale)
-        middle = shape(step_path(self._points(spread.middle, scale), WIDTH), "line-plain")
+        maximum, minimum = self._points(spread.most, scale), self._points(spread.least, scale)
+        median = shape(step_path(self._points(spread.middle, scale), WIDTH), "line-plain")
         return Sketch(
             **labels,
             lines=spread.lines(line_unit),
             height_px=HEIGHT_PX,
-            values=grid_lines(scale),
-            shapes=many([_area_between(most, least, "area-range"), middle]),
-            key=(("line-plain", "median"), ("area-range", "minimum to maximum")),
+            grid=grid_lines(scale),
+            shapes=many([_area_between(maximum, minimum, "area-range"), median]),
+            legend=(("line-plain", "median"), ("area-range", "minimum to maximum")),
         )
 
     def _points(self, values: Sequence[float], scale: Scale) -> list[tuple[int, float]]:
-        places = (self._scene.axis.x(sample.at) for sample in self._samples)
-        return [(x, scale.y(value)) for x, value in zip(places, values, strict=True)]
+        positions = (self._scene.axis.x(sample.at) for sample in self._samples)
+        return [(x, scale.y(value)) for x, value in zip(positions, values, strict=True)]
 
     def _render(self, sketch: Sketch) -> Markup:
         """Renders a sketch as a complete figure, and records its values for the tooltips."""
         self.readings.add(sketch.plot, "full", sketch.lines)
-        context = self._scene.context(sketch.height_px)
+        background = self._scene.context(sketch.height_px)
         area = Area(
             ident=f"{self._scene.ident}-{sketch.plot}",
             title=f"{sketch.title} over time",
             text=sketch.text,
             height_px=sketch.height_px,
             ticks=self._scene.axis.ticks,
-            stretched=many([context.stretched, sketch.shapes]),
-            upright=context.upright,
-            values=sketch.values,
+            stretched=many([background.stretched, sketch.shapes]),
+            upright=background.upright,
+            values=sketch.grid,
             data=(("plot", sketch.plot), ("end", f"{self._scene.axis.end:g}")),
         )
-        return el("figure", _caption(sketch.title, sketch.unit, sketch.key), draw(area))
+        return el("figure", _caption(sketch.title, sketch.unit, sketch.legend), draw(area))
 
 
-def _caption(title: str, unit: str, key: Sequence[tuple[str, str]] = ()) -> Markup:
-    entries = many(el("span", el("i", class_=f"swatch {kind}"), text) for kind, text in key)
+def _caption(title: str, unit: str, legend: Sequence[tuple[str, str]] = ()) -> Markup:
+    entries = many(el("span", el("i", class_=f"swatch {kind}"), text) for kind, text in legend)
     return el(
         "figcaption",
         el("b", title),
         " ",
         el("span", unit) if unit else None,
-        el("span", entries, class_="key", aria_hidden="true") if key else None,
+        el("span", entries, class_="key", aria_hidden="true") if legend else None,
     )
 
 

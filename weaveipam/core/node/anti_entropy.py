@@ -88,9 +88,9 @@ class AntiEntropy:
 
     def begin(self, partner: Endpoint) -> list[SendMessage]:
         """Returns the first messages of a comparison with a member whose fingerprint differs."""
-        number = SendMessage(partner, Decided(self._decisions.number))
+        last_decision = SendMessage(partner, Decided(self._decisions.number))
         tables = [(name, self._table(name)) for name in (*self._rings_to_compare(), None)]
-        return [number, *(SendMessage(partner, digest) for digest in reconcile.begin(tables))]
+        return [last_decision, *(SendMessage(partner, digest) for digest in reconcile.begin(tables))]
 
     def _rings_to_compare(self) -> list[RingId]:
         """
@@ -151,7 +151,7 @@ class AntiEntropy:
                 # Send decisions first, because without them the sender may reject the ring entries that
                 # follow.
                 steps = [] if self._reply_size else [*self._decisions.missing_config(header, message.number)]
-                steps += [self._reply(header, share, stream=True) for share in self._shares_for_sync(message)]
+                steps += [self._reply(header, delta, stream=True) for delta in self._deltas_for_sync(message)]
                 if is_newcomer or self._is_over_limit():
                     return steps
                 return [*steps, SendMessage(header.endpoint, Synced(message.process), stream=True)]
@@ -173,7 +173,7 @@ class AntiEntropy:
         lacking = None if self._is_over_limit() else self._gossip.member_digest.lacking(message)
         return steps if lacking is None else [*steps, self._reply(header, lacking)]
 
-    def _shares_for_sync(self, message: Sync) -> Iterator[reconcile.Share]:
+    def _deltas_for_sync(self, message: Sync) -> Iterator[reconcile.Share]:
         """Yields the deltas for a `Sync`: the parts of tables that differ, and all tables that it omits."""
         for digest in message.digests:
             if self._is_over_limit():

@@ -79,7 +79,7 @@ def take_contents(
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
             local.pools.lose(ring, addresses)
     moves_name = any(allocation.name for allocation in allocations.values())
-    changes = [_restate(local, ring, ranges, receiver, marked=moves_name) for ring, ranges in parts.items()]
+    changes = [_reassign(local, ring, ranges, receiver, marked=moves_name) for ring, ranges in parts.items()]
     dropped = tuple(key for allocation in allocations.values() for key in local.drop_allocation(allocation))
     persist = combine(*(change.persist for change in changes), Persist((), dropped, Durability.HOST))
     return TransferredContents(
@@ -99,7 +99,7 @@ def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
         for ring in local.pools.rings():
             runs = [run for run in local.rings[ring].owned_by(local.me) if run.author == peer]
             granted = (run.range for run in runs)
-            changes.append(_restate(local, ring, subtract(granted, local.awaited(runs)), local.me))
+            changes.append(_reassign(local, ring, subtract(granted, local.awaited(runs)), local.me))
     local.departing[peer] = attempt
     return _commit(changes, Persist((Departing(peer, attempt),), (), Durability.HOST))
 
@@ -115,7 +115,7 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
     changes = []
     for ring in local.pools.rings():
         awaited = local.awaited(run for run in local.rings[ring].owned_by(local.me) if run.author == peer)
-        changes.append(_restate(local, ring, awaited, local.me))
+        changes.append(_reassign(local, ring, awaited, local.me))
         for addresses in awaited:
             local.receive_awaited(ring, addresses, now)
             local.start_cooldown(ring, addresses, now)
@@ -138,28 +138,31 @@ def resolve_stale_waits(local: LocalState, now: float) -> list[Step]:
     ranges still appear to be awaited.
     """
 
-    def has_its_name(allocation: Allocation) -> bool:
+    def is_received_sticky_name(allocation: Allocation) -> bool:
         return bool(allocation.name) and local.has_received(*allocation.name_place)
 
     awaited = [(ring, run) for ring, run in local.rings.owned() if local.awaited([run])]
     # The donors whose grants may still be outstanding. `NAMES` is the range of hidden addresses that
     # represent sticky names in the ring.
-    donors = {run.author for _, run in awaited if run.start in NAMES}.union(local.departing)
+    pending_donors = {run.author for _, run in awaited if run.start in NAMES}.union(local.departing)
     stale = [
         (ring, run.range)
         for ring, run in awaited
-        if run.author not in donors or any(map(has_its_name, local.allocations.within(ring, run.range)))
+        if run.author not in pending_donors
+        or any(map(is_received_sticky_name, local.allocations.within(ring, run.range)))
     ]
-    changes = [_restate(local, ring, [addresses], local.me) for ring, addresses in stale]
+    changes = [_reassign(local, ring, [addresses], local.me) for ring, addresses in stale]
     for ring, addresses in stale:
         local.receive_awaited(ring, addresses, now)
         local.start_cooldown(ring, addresses, now)
     return _commit(changes)
 
 
-def _commit(changes: Sequence[RingChange], *others: Persist | None) -> list[Step]:
+def _commit(changes: Sequence[RingChange], *other_writes: Persist | None) -> list[Step]:
     """Returns a single durable write for ring changes and other records, followed by the changes' gossip."""
-    writes = [write for write in (*(change.persist for change in changes), *others) if write is not None]
+    writes = [
+        write for write in (*(change.persist for change in changes), *other_writes) if write is not None
+    ]
     gossip = (step for change in changes for step in change.news)
     return [replace(combine(*writes), durability=Durability.HOST), *gossip] if writes else []
 
@@ -213,12 +216,12 @@ def accept_contents(
         now: Seconds on the monotonic clock.
     """
     new_ranges = {change.ring: list(change.gained) for change in changes}
-    restated: list[RingChange] = []
+    rewrites: list[RingChange] = []
     records: list[Record] = []
     reports: list[Step] = []
     for part in parts_of(message):
         awaited = _awaited_ranges(local, part.ring, part.runs)
-        restated.append(_restate(local, part.ring, awaited, local.me))
+        rewrites.append(_reassign(local, part.ring, awaited, local.me))
         for addresses in awaited:
             local.receive_awaited(part.ring, addresses, now)
         new_ranges[part.ring] += awaited
@@ -232,7 +235,7 @@ def accept_contents(
             if overlap is not None:
                 local.start_cooldown(cooling.ring, overlap, now)
     allocations = Persist(tuple(records), (), Durability.HOST) if records else None
-    return [*_commit(restated, allocations), *reports]
+    return [*_commit(rewrites, allocations), *reports]
 
 
 def _cooling_ranges(message: Grant, me: Peer) -> list[CoolingRange]:
@@ -243,7 +246,7 @@ def _cooling_ranges(message: Grant, me: Peer) -> list[CoolingRange]:
     return [*message.cooling, *own_loans]
 
 
-def _restate(
+def _reassign(
     local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Peer, *, marked: bool = False
 ) -> RingChange:
     """
@@ -275,8 +278,8 @@ def _receive_allocation(
     ranges = allocation.ranges
     # For an idle sticky name, which no client is using, only the hidden address that represents the name must
     # be new. That address comes last.
-    awaited = ranges[-1:] if allocation.is_idle else ranges
-    if any(subtract([addresses], union(new_ranges.get(ring, ()))) for ring, addresses in awaited):
+    must_be_new = ranges[-1:] if allocation.is_idle else ranges
+    if any(subtract([addresses], union(new_ranges.get(ring, ()))) for ring, addresses in must_be_new):
         return None, []  # a retransmitted grant: the allocation may have been released since
     if allocation.is_idle and not can_adopt(local, allocation):
         return None, [] if is_already_here(local, allocation) else [lose_name(local, allocation)]

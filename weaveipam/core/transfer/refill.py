@@ -81,9 +81,9 @@ class Refiller:
         """
         if self._stagger_ends_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
-        turns_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
-        self._stagger_ends_at = max(self._stagger_ends_at, now) + turns_s
-        return self._stagger_ends_at - turns_s * self._rng.random()
+        window_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
+        self._stagger_ends_at = max(self._stagger_ends_at, now) + window_s
+        return self._stagger_ends_at - window_s * self._rng.random()
 
     def take_slices(self) -> list[PoolSlice]:
         """Removes and returns the slices that are queued for a refill check. Some may no longer exist."""

@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import time
 import urllib.error
+import urllib.error
 import urllib.request
 from collections.abc import Mapping
 from pathlib import Path
@@ -142,6 +143,9 @@ class ApiServer:
                 address = f"{access.server}{path}"
                 with urllib.request.urlopen(address, timeout=5, context=access.tls()):  # noqa: S310 - https
                     pass  # an error status raises `HTTPError`
+        except urllib.error.HTTPError as error:
+            error.close()  # it holds the open response
+            return False
         except OSError:
             return False
         return True

@@ -65,7 +65,7 @@ def test_every_late_request_is_found(tell: Tell) -> None:
         Liveness(), f"at 1; ask 1 n1 a; ask 2 n2 b; at 10; ask 3 n1 c; at {RESPONSE_S + 5}; look n1 n2"
     )
 
-    assert [text.split()[4] for text in found] == ["a", "b"]
+    assert [text.split()[5] for text in found] == ["a", "b"]
 
 
 def test_another_life_owes_nothing(view: Callable[..., View]) -> None:

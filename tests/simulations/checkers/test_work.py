@@ -72,7 +72,7 @@ def test_plenty_in_reach_is_found(tell: Tell, story: str) -> None:
     """A refusal is a violation if a reachable daemon had enough free addresses the whole time."""
     (text,) = tell(Work(), story)
 
-    assert text.startswith("n1 refused a as exhausted")
+    assert text.startswith("n1 rejected a as exhausted")
 
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)

@@ -11,7 +11,6 @@ import shutil
 import subprocess
 import time
 import urllib.error
-import urllib.error
 import urllib.request
 from collections.abc import Mapping
 from pathlib import Path

@@ -19,6 +19,8 @@ from weaveipam.integrations.migration.calico_selectors import translate
         ("!(zone == 'a' || has(gpu))", "!gpu,zone!=a"),
         ("zone == ''", "zone="),
         ("in in {'in'}", "in=in"),
+        pytest.param("!(" * 25 + "has(gpu)" + ")" * 25, "!gpu", id="deepest"),
+        pytest.param(" && ".join(["(has(gpu))"] * 100), "gpu", id="long but shallow"),
     ],
 )
 def test_the_translation_selects_the_same(calico: str, kubernetes: str) -> None:
@@ -43,6 +45,8 @@ def test_a_selector_can_select_nothing(calico: str) -> None:
         ("zone = 'a'", "character 5"),
         ("zone == 'a", "character 8"),
         ("(zone == 'a'", "character 13"),
+        pytest.param("(" * 5000, "nested more than 50 levels", id="parentheses"),
+        pytest.param("!" * 51 + "has(gpu)", "nested more than 50 levels", id="negations"),
     ],
 )
 def test_the_error_says_what_is_missing(calico: str, why: str) -> None:

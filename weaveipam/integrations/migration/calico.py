@@ -249,7 +249,7 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
         text = str(spec.get(key) or "")
         try:
             selector = translate(text)
-        except (ValueError, RecursionError) as error:
+        except ValueError as error:
             notes.append(
                 f"{key} {text!r} is left out, so only requests that specify the pool get an address from "
                 f"it: {error}"

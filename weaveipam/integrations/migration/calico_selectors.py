@@ -10,7 +10,8 @@ Source: `libcalico-go/lib/selector` of projectcalico/calico, and "Selectors" in 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from weaveipam.core.protocol.selectors import Operator, Requirement, Selector, key_problem, value_problem
@@ -26,6 +27,8 @@ _SUBSTRING_OPERATORS = {
     **dict.fromkeys(("ends", "endswith"), "ends with"),
 }
 """Maps the keywords of Calico's substring operators to their names in error messages."""
+_NESTING_MAX = 50
+"""The most parentheses and negations that may enclose a term. The limit bounds the parser's recursion."""
 _UNSUPPORTED = "Kubernetes selectors do not support"
 _OPPOSITE = {
     Operator.IN: Operator.NOT_IN,
@@ -110,6 +113,7 @@ class _Parser:
     def __init__(self, text: str) -> None:
         self.text = text
         self.position = 0
+        self.nesting = 0
 
     def parse(self) -> _Expression:
         """Parses the entire selector. An empty selector matches everything."""
@@ -134,9 +138,11 @@ class _Parser:
     def parse_term(self) -> _Expression:
         """Parses a negation, a parenthesized expression, a function call or a comparison."""
         if self.accept("!"):
-            return _negate(self.parse_term())
+            with self.nested():
+                return _negate(self.parse_term())
         if self.accept("("):
-            expression = self.parse_group("||")
+            with self.nested():
+                expression = self.parse_group("||")
             self.expect(")")
             return expression
         word = self.take("word")
@@ -184,6 +190,15 @@ class _Parser:
             if (value := self.take(quotes)) is not None:
                 return value
         raise self.unexpected()
+
+    @contextmanager
+    def nested(self) -> Iterator[None]:
+        """Enters a negation or a pair of parentheses."""
+        if self.nesting == _NESTING_MAX:
+            raise ValueError(f"the selector is nested more than {_NESTING_MAX} levels deep")
+        self.nesting += 1
+        yield
+        self.nesting -= 1
 
     def accept(self, sign: str) -> bool:
         """Consumes the next token if it is this operator or punctuation mark, and returns whether it was."""

@@ -81,9 +81,7 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     status = _run_jobs(
         (_run_benchmark(name, share) for name in _benchmark_names() if name in chosen), results
     )
-    # Generate the page from the rounded values in the file, so that regenerating it later gives the same
-    # page.
-    out.write_text(benchmarks_page([*_load_results(out.with_suffix(".json"), BenchmarkRun)]))
+    out.write_text(benchmarks_page([*results]))
     sys.exit(status)
 
 
@@ -171,7 +169,6 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
     chosen = [measurement for name, measurement in ALL.items() if only is None or name in only]
     done = set() if again else {run.key for run in results}
     status = _run_jobs([fleet_runs(chosen, sizes, _print_progress, done)], results)
-    results = _load_results(json_file, FleetRun)  # with the file's rounding, as in `bench`
     tables = [*scale_tables([*results])]
     out.write_text(scale_page(tables, {run.commit for run in results}))
     _print_tables(tables)

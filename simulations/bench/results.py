@@ -150,6 +150,7 @@ class Results(Generic[Entry]):
             OSError, ValueError, LookupError, TypeError: the file is unreadable, or is not a results file.
         """
         self._path = path
+        self._kind: type[Entry] = kind
         documents = json.loads(path.read_text())[kind.LIST] if path.exists() else []
         self._entries: dict[Key, Entry] = {entry.key: entry for entry in map(kind.from_json, documents)}
 
@@ -162,9 +163,13 @@ class Results(Generic[Entry]):
         return self._entries.get(key)
 
     def put(self, entry: Entry) -> None:
-        """Adds or replaces a run, and rewrites the file atomically."""
-        self._entries[entry.key] = entry
-        lines = [json.dumps(_rounded(asdict(run)), ensure_ascii=False) for run in self]
+        """
+        Adds or replaces a run, and rewrites the file atomically.
+
+        The run is rounded in memory too, so that a page is the same when it is regenerated from the file.
+        """
+        self._entries[entry.key] = self._kind.from_json(_rounded(asdict(entry)))
+        lines = [json.dumps(asdict(run), ensure_ascii=False) for run in self]
         temporary = self._path.with_suffix(".tmp")
         temporary.write_text(f'{{"{entry.LIST}": [\n' + ",\n".join(lines) + "\n]}\n")
         temporary.replace(self._path)

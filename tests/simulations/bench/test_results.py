@@ -46,6 +46,15 @@ def test_a_file_has_the_latest_run_of_each_size_and_seed(tmp_path: Path) -> None
     assert list(Results(path, FleetRun)) == runs
 
 
+def test_a_new_run_is_rounded_as_in_the_file(tmp_path: Path, taken: BenchmarkRun) -> None:
+    """A run that was just added equals the run that is later read from the file."""
+    results = Results(tmp_path / "b.json", BenchmarkRun)
+    results.put(replace(taken, wall_s=1.23456789))
+
+    assert [run.wall_s for run in results] == [1.2346]
+    assert list(results) == list(Results(tmp_path / "b.json", BenchmarkRun))
+
+
 def test_a_file_that_names_plots_can_be_read(tmp_path: Path, taken: BenchmarkRun) -> None:
     """A results file that still lists plots can be read, so earlier commits stay comparable."""
     path = tmp_path / "b.json"

@@ -64,7 +64,7 @@ class Measurement:
 
     def seeds_count(self, nodes: int) -> int:
         """Returns the number of runs with this many nodes, or 0 if that size is not measured."""
-        return int(_for_size(self.seeds, nodes)) if nodes <= self.nodes_max else 0
+        return int(_for_size(self.seeds, nodes)) if self.founders < nodes <= self.nodes_max else 0
 
     def take(self, fleet: Fleet, seed: int) -> Readings:
         """Performs one run on the cluster, and returns its readings."""

@@ -17,6 +17,11 @@ def test_each_size_has_runs_of_nearly_everything(nodes: int) -> None:
     assert lacking == (missing if nodes == 5000 else set())
 
 
+def test_a_mass_join_needs_nodes_that_join() -> None:
+    """The mass join is skipped for a cluster that is no larger than its three founders."""
+    assert [ALL["mass-join"].seeds_count(nodes) for nodes in (2, 3, 4)] == [0, 0, 1]
+
+
 def test_larger_clusters_have_fewer_runs() -> None:
     """A size between two listed sizes has as many runs as the smaller one."""
     spread = ALL["spread-5"]

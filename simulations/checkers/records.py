@@ -66,7 +66,7 @@ COMPARE_DELAY_S = 1.0
 
 @dataclass(slots=True)
 class _Key:
-    """What is known about one durable key or sticky name."""
+    """The checker's state for one durable key or sticky name."""
 
     kind: RecordKind
     addresses: tuple[Address, ...] | None = None

@@ -1,4 +1,4 @@
-"""What daemons read and write on a real API server, with only the RBAC permissions that they need."""
+"""Discovery against a real API server, with only the RBAC permissions that daemons need."""
 
 from __future__ import annotations
 

@@ -57,8 +57,8 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     List or release unused sticky names.
 
     The command queries all daemons. AGE is the time since the last pod or key released the name, and is
-    unknown on daemons of version 0.3.0 or earlier. The names of IPAMClaims are not listed, because they are
-    released with their claim.
+    unknown if that happened under version 0.3.0 or earlier. The names of IPAMClaims are not listed, because
+    they are released with their claim.
     """
     if release and namespace is None and older_than is None:
         raise click.UsageError("--release requires a filter: add --namespace or --older-than")

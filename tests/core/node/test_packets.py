@@ -74,7 +74,7 @@ def test_many_messages_go_on_a_stream(packets: Packets) -> None:
 
 
 def test_a_long_message_goes_on_a_stream(packets: Packets) -> None:
-    """A long message goes on a stream, while the messages before and after it go in datagrams."""
+    """A long message is sent over TCP, while the messages before and after it are sent as datagrams."""
     long = Ping(1, Peer("n", 1), 7, (FreeHint("p" * 250, Family.V4, 3),) * 6)
     sends = list(packets.sends(THERE, [*pings(1), long, *pings(1)]))
 

@@ -51,7 +51,7 @@ def test_unknown_decisions_are_not_trusted(local: LocalState) -> None:
 
 
 def test_members_being_removed_are_not_trusted(local: LocalState) -> None:
-    """No new statement of a member that is being removed is merged, whoever sends it."""
+    """New statements of a member that is being removed are ignored, regardless of their sender."""
     said = Ownership(V4, (Run(0, SIZE, Token(0, 1), ME, OTHER),))
     local.trust.update(frozenset((OTHER,)), (), frozenset(), 0)
     assert local.trusted(said) == Ring.of(())

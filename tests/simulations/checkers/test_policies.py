@@ -134,7 +134,7 @@ FOUND = {
     ),
     "in a block": (one(Want(Family.V4, ("blue",), prefix_length=30), "10.0.0.8/30"), "reserves it for old"),
     "kept for another": (one(BLUE, "10.0.0.3"), "reserves it for vm"),
-    "kept for another, by itself": (one(exact("10.0.0.3"), "10.0.0.3", name="old"), "reserves it for vm"),
+    "static IP of another name": (one(exact("10.0.0.3"), "10.0.0.3", name="old"), "reserves it for vm"),
     "reserved and kept for another": (one(exact("10.0.0.9"), "10.0.0.9"), "reserves it for old"),
     "not the one kept for the name": (one(BLUE, "10.0.0.6", name="vm"), "should have received 10.0.0.3"),
     "another number": (one(Want(Family.V4, ("blue",), index=6), "10.0.0.7"), "should have received 10.0.0.6"),

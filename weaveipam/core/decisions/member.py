@@ -427,7 +427,7 @@ class DecisionMember:
         Helps a member to catch up that has reported the older decision `number`.
 
         A small configuration is sent immediately. A large one is sent only if the member reports the same
-        number twice, because during a burst of decisions most members catch up by themselves. The first time,
+        number twice, because during a burst of decisions most members catch up without help. The first time,
         the member only gets the current number, which prompts it to report again.
         """
         is_large = len(self.acceptor.state.pools) > EAGER_SHARE_POOLS_MAX

@@ -3,7 +3,8 @@ Checks that a daemon with a free address allocates it immediately, whatever the 
 
 This is what lets a node keep working during a network partition. There are two exceptions. An invalid request
 is rejected. A request for a durable allocation may also have to wait if the daemon has lost its earlier
-state, because only the electors (voting members) then know whether the key already has an address.
+state, because only the electors (voting members) then know whether the key already has an address. That
+exception ends when the daemon has fetched their records.
 """
 
 from __future__ import annotations
@@ -12,7 +13,15 @@ from collections.abc import Iterator
 
 from ring.ring import Peer
 from simulations.checkers.base import CLIENT_ERRORS, PendingRequests
-from simulations.simulator.facts import Fact, KeyAllocated, KeyRequested, OwnershipReport, Refused
+from simulations.simulator.facts import (
+    Fact,
+    KeyAllocated,
+    KeyRequested,
+    OwnershipReport,
+    RecordsLost,
+    RecordsRecalled,
+    Refused,
+)
 
 
 class Local:
@@ -24,14 +33,18 @@ class Local:
         self._pending = PendingRequests()
         self._first_identities: dict[str, Peer] = {}
         """The first identity that was seen on each machine."""
+        self._recalls: dict[str, RecordsRecalled] = {}
+        """The latest fetch of the electors' records on each machine, unless its disk has since been lost."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, KeyRequested | OwnershipReport):
             self._first_identities.setdefault(fact.machine, fact.identity)
+        elif isinstance(fact, RecordsRecalled):
+            self._recalls[fact.machine] = fact
+        elif isinstance(fact, RecordsLost):
+            self._recalls.pop(fact.machine, None)
         request = self._pending.on_fact(fact)
-        if request is None or (
-            request.durable and request.identity != self._first_identities[request.machine]
-        ):
+        if request is None or self._may_wait_for_electors(request):
             return
         match fact:
             case KeyAllocated() if fact.free_before and not fact.immediate:
@@ -46,3 +59,10 @@ class Local:
                 )
             case _:
                 pass
+
+    def _may_wait_for_electors(self, request: KeyRequested) -> bool:
+        """Returns whether a durable request arrived before a new identity had fetched its records."""
+        if not request.durable or request.identity == self._first_identities[request.machine]:
+            return False
+        recall = self._recalls.get(request.machine)
+        return recall is None or recall.identity != request.identity or request.when <= recall.when

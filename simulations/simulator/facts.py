@@ -79,7 +79,7 @@ class KeyReleased:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The response to an `KeyRequested` or a `PoolChangeRequested` that the daemon rejected."""
+    """The response to a `KeyRequested` or a `PoolChangeRequested` that the daemon rejected."""
 
     when: float
     request_id: int
@@ -128,6 +128,15 @@ class RecordsLost:
     """
     `damaged` for a salvaged store, `restored` for a snapshot that is marked as restored, otherwise empty.
     """
+
+
+@dataclass(frozen=True, slots=True)
+class RecordsRecalled:
+    """A daemon with a new identity has fetched the electors' replicas of its durable allocations."""
+
+    when: float
+    machine: str
+    identity: Peer
 
 
 @dataclass(frozen=True, slots=True)
@@ -473,6 +482,7 @@ Fact: TypeAlias = (
     | Abandoned
     | PowerLost
     | RecordsLost
+    | RecordsRecalled
     | OwnershipReport
     | ElectorsReport
     | DaemonExited

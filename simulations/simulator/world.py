@@ -32,6 +32,7 @@ from simulations.simulator.facts import (
     PoolChangeConfirmed,
     PoolChangeRequested,
     RecordsLost,
+    RecordsRecalled,
     Refused,
     RunStarted,
 )
@@ -256,11 +257,9 @@ class World:
         """Creates a machine with a copy of `machine`'s disk, and thus its identity, without starting it."""
         endpoint = self._endpoint(len(self.machines))
         settings = replace(machine.settings, endpoint=endpoint)
-        copied = self._register(
-            Machine(name, settings, self.timeline, self.network, self.trace, f"{self._seed}/{name}")
-        )
+        copied = Machine(name, settings, self.timeline, self.network, self.trace, f"{self._seed}/{name}")
         copied.disk = machine.disk.copy(Random(f"{self._seed}/{name}/disk"))
-        return copied
+        return self._register(copied)
 
     def set_keys(self, machine: Machine, ring: KeyRing) -> None:
         """Sets a daemon's encryption keys, both for the running process and for later starts."""
@@ -294,6 +293,8 @@ class World:
         if report.event == "next-life":  # the new identity reports no ranges until it is ready
             self._reported_ranges.pop(machine.name, None)
             self.emit(OwnershipReport(self.now, machine.name, machine.identity, {}, 0, {}))
+        if report.event == "records-recalled":
+            self.emit(RecordsRecalled(self.now, machine.name, machine.identity))
         if report.event == "name-moved":
             self.on_name_granted(machine)
 

@@ -214,6 +214,14 @@ DEFECTS = (
         scenario="restored-snapshot",
     ),
     defect(
+        "durable-keys-wait-after-recall",
+        "A daemon with a new identity keeps durable requests waiting after it has fetched its records.",
+        Mutation(Recall.must_wait, "self._is_pending()", "self._is_done or self._is_pending()"),
+        caught_by="local",
+        seed=86,
+        faults=("disk-loss",),
+    ),
+    defect(
         "late-answer-for-later-client",
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
         Mutation(WaitingClients.of_response, "(owner, request) in waiting.asked", "True"),

@@ -9,7 +9,14 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import CLIENT_ERRORS, Checker
 from simulations.checkers.local import Local
-from simulations.simulator.facts import KeyAllocated, KeyRequested, OwnershipReport
+from simulations.simulator.facts import (
+    Fact,
+    KeyAllocated,
+    KeyRequested,
+    OwnershipReport,
+    RecordsLost,
+    RecordsRecalled,
+)
 
 Tell = Callable[[Checker, str], list[str]]
 
@@ -63,6 +70,38 @@ def test_only_a_durable_request_at_a_later_identity_may_wait(
     facts = (
         OwnershipReport(0.0, "n1", Peer("n1", 1), {}),
         KeyRequested(1.0, 1, "n1", Peer("n1", incarnation), "a", is_allocation=True, durable=durable),
+        KeyAllocated(2.0, 1, (), immediate=False, free_before=1),
+    )
+
+    violations = [text for fact in facts for text in checker.on_fact(fact)]
+
+    assert is_found == bool(violations)
+
+
+@pytest.mark.parametrize(
+    ("before", "during", "is_found"),
+    [
+        pytest.param([RecordsRecalled(0.5, "n1", Peer("n1", 3))], [], True, id="after the fetch"),
+        pytest.param([], [RecordsRecalled(1.5, "n1", Peer("n1", 3))], False, id="before the fetch"),
+        pytest.param([RecordsRecalled(0.5, "n1", Peer("n1", 2))], [], False, id="another identity's fetch"),
+        pytest.param(
+            [RecordsRecalled(0.5, "n1", Peer("n1", 3)), RecordsLost(0.6, "n1", older=True)],
+            [],
+            False,
+            id="restored since the fetch",
+        ),
+    ],
+)
+def test_a_durable_request_may_wait_only_until_the_records_are_fetched(
+    before: list[Fact], during: list[Fact], is_found: bool
+) -> None:
+    """Once a new identity has fetched the electors' records, its durable requests are checked again."""
+    checker = Local()
+    facts = (
+        OwnershipReport(0.0, "n1", Peer("n1", 1), {}),
+        *before,
+        KeyRequested(1.0, 1, "n1", Peer("n1", 3), "a", is_allocation=True, durable=True),
+        *during,
         KeyAllocated(2.0, 1, (), immediate=False, free_before=1),
     )
 

@@ -218,6 +218,13 @@ def test_a_clone_has_the_same_disk_elsewhere(heard: Heard) -> None:
     assert copy.identity == original.identity
 
 
+def test_the_limit_on_commits_applies_to_a_clone(heard: Heard) -> None:
+    """The limit on the duration of commits also applies to the copied disk of a clone."""
+    heard.world.limit_commits(0.01)
+
+    assert heard.world.clone(heard.world.machines["n1"], "n4").disk.longest_s == 0.01
+
+
 def test_the_beginning_and_losses_are_facts() -> None:
     """The first fact has the pools. The loss of a disk is reported when `forgot` is called."""
     facts: list[Fact] = []

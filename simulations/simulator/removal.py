@@ -119,7 +119,7 @@ class AdmissionOperator:
 
 def _silent_electors(why_not_ready: str) -> list[str]:
     """Extracts from a new daemon's status the electors that have not responded to it."""
-    names = why_not_ready.partition("not heard yet: ")[2].partition(";")[0]
+    names = why_not_ready.partition("admit this daemon; no response from ")[2].partition(";")[0]
     return names.split(", ") if names else []
 
 

@@ -399,4 +399,6 @@ def test_nested_pools_are_checked_against_each_other() -> None:
     assert "10.0.1.0/28 'sub': a network prefix must be directly in an aggregate" in sentence
     problems.clear()
     parse_pools("pool", tables[3:], problems)
-    assert ["pool: pool two: a pool of a kind is one CIDR, and not 2 ranges; make several pools"] == problems
+    assert [
+        "pool: pool two: a pool with a kind must be one CIDR, not 2 ranges; create several pools"
+    ] == problems

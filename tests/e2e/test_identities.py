@@ -61,5 +61,5 @@ def test_a_daemon_that_runs_is_not_said_to_be_removed(trio: Cluster) -> None:
     ran = run(a, "peer", "remove", "c", "--timeout", "2")
 
     assert (1, "") == (ran.returncode, ran.stdout)
-    assert "was not removed: it runs" in ran.stderr
+    assert "was not removed: it is running" in ran.stderr
     assert c.ask("GET", "/v1/status")["ready"]

@@ -80,8 +80,8 @@ def _limit_problem(tables: Sequence[Mapping[str, Any]]) -> str:
     count = sum(map(len, lists))
     if count > RANGES_MAX:
         return (
-            f"all pools together have {count} ranges. A cluster has at most {RANGES_MAX}: "
-            "write neighbouring ranges as one."
+            f"all pools together have {count} ranges. A cluster has at most {RANGES_MAX}: combine adjacent "
+            "ranges."
         )
     return ""
 

@@ -120,7 +120,7 @@ async def test_a_corrected_range_gives_way_to_a_service_pool(
 
         await site.put("lan", "192.168.2.0/24")
         assert "192.168.2.200-192.168.2.219, which pool lb" in await site.event("lan", "PoolConflict")
-        assert "serves Services" in (await site.call("ADD", "lan", "web", ip="192.168.2.205"))["msg"]
+        assert "is for Services" in (await site.call("ADD", "lan", "web", ip="192.168.2.205"))["msg"]
 
         await site.delete("lan")
         await site.rest()

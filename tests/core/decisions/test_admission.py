@@ -72,11 +72,11 @@ def test_the_reason_says_what_to_do() -> None:
     """The reason for waiting ends with advice about the electors that have not replied."""
     it = admission(A, B, Peer("c", 2))
     why = it.why(STATE, lambda about: f"start {len(about)} daemons")
-    assert why.endswith(f"not heard yet: a, b, c#{1:016x}; start 3 daemons")
+    assert why.endswith(f"no response from a, b, c#{1:016x}; start 3 daemons")
     it = admission(A, B, C)
     it.add_vote(C, AdmissionVote(0, ME), STATE)
 
-    assert "not heard yet: a, b; if this lasts, run weaveipam check on one of them" in it.why(
+    assert "no response from a, b; if this persists, run weaveipam check on one of them" in it.why(
         STATE, no_advice
     )
 

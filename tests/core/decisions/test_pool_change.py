@@ -221,7 +221,7 @@ def test_a_pool_with_inner_pools_is_not_deleted() -> None:
 def test_a_pool_keeps_its_kind() -> None:
     """A pool's kind cannot change, because its clients have requested addresses of that kind."""
     refused = refusal(ChangePool("net", NET, replace(NET, kind="pool")), TOP, NET)
-    assert (Reason.INVALID, True) == (refused.reason, "net is of kind network" in refused.detail)
+    assert (Reason.INVALID, True) == (refused.reason, "net has kind network" in refused.detail)
 
 
 def test_nested_pools_obey_the_rules_of_their_kinds() -> None:

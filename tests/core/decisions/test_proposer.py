@@ -227,7 +227,7 @@ def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
     assert [] == desk.it.receive_declined(
         header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 0.0
     )
-    assert "b takes part in another ballot" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
+    assert "b is taking part in another ballot" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
 
     later = desk.it.wake_at
     assert 0.0 < later

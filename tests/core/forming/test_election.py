@@ -96,11 +96,11 @@ def test_nobody_votes_before_a_majority_is_known() -> None:
     one = FounderElection(A, 4)
 
     assert not one.update_vote({B: None})
-    assert "of 4 daemons 3 must agree on a cluster, and this one knows 2 (a,b)" in one.why({B: None})
+    assert "3 of 4 daemons must agree on a cluster, but this one knows only 2 (a,b)" in one.why({B: None})
     assert one.update_vote({B: None, C: None})
     assert A == one.vote
     assert not one.has_won({B: A, C: C})
-    assert "agreeing on a new cluster with a,b,c; 3 of 4 must answer" == one.why({B: None, C: None})
+    assert "agreeing on a new cluster with a,b,c; 3 of 4 must respond" == one.why({B: None, C: None})
     assert one.has_won({B: A, C: A})
 
 

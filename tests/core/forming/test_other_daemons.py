@@ -33,7 +33,7 @@ def test_an_endpoint_is_asked_several_times() -> None:
     b, c = Endpoint("b", 1), Endpoint("c", 1)
     heard.note(header(Peer("b", 1)), SEEDS, needed=False)
     heard.others["b"].has_responded = True
-    assert "c:1 is still being asked for a cluster" == heard.describe_pending_inquiry([b, c])
+    assert "c:1 has not yet reported whether it is in a cluster" == heard.describe_pending_inquiry([b, c])
     for _ in range(UNANSWERED_INQUIRIES_MAX):
         heard.ask(c)
 

@@ -328,7 +328,7 @@ def test_a_change_names_the_absent_owner_and_its_addresses(off_s: float) -> None
     assert ("c",) == view.awaited
     for text in (view.detail, refusal.detail):
         assert format_range(Family.V4, Range(run.start, run.stop)) in text
-    assert refusal.detail.endswith(("run weaveipam peer remove c", "if this lasts, run weaveipam check"))
+    assert refusal.detail.endswith(("run weaveipam peer remove c", "if this persists, run weaveipam check"))
 
 
 @pytest.mark.parametrize("off_s", [0.0, NOTICED_S])

@@ -109,11 +109,11 @@ def test_there_is_nothing_to_decide(contested: tuple[Any, int]) -> None:
     (refused,) = (answer for name, answer in answers.items() if name != keeper)
 
     assert answers[keeper] == Resolution(
-        f"nothing of {format_address(Family.V4, address)} is contested here; it is {keeper}'s"
+        f"no address of {format_address(Family.V4, address)} is contested here; it belongs to {keeper}"
     )
     assert isinstance(refused, Refusal)
     assert refused.reason is Reason.NOT_FOUND
-    assert f"it is {keeper}'s" in refused.detail
+    assert f"it belongs to {keeper}" in refused.detail
 
 
 def take(world: Cluster, to: str, at: int, times: int = 1) -> None:

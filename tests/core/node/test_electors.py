@@ -226,8 +226,8 @@ def test_a_restart_of_the_first_elector_decides_nothing() -> None:
     [
         ("abc", "d", "check e", ()),
         ("abc", "dex", "check x", ()),
-        ("abce", "de", "only when all remaining daemons answer", ("e",)),
-        ("abce", "d", "only when all remaining daemons answer", ("e",)),
+        ("abce", "de", "only when all remaining daemons respond", ("e",)),
+        ("abce", "d", "only when all remaining daemons respond", ("e",)),
     ],
 )
 def test_a_removal_with_wrong_survivors_changes_nothing(

@@ -86,8 +86,8 @@ def test_fewer_than_a_majority_wait(cluster: MakeCluster, make_pool: MakePool) -
 
     assert set() == ids(made)
     assert "forming" == status.state
-    assert "of 4 daemons 3 must agree" in status.why_not_ready
-    assert "knows 2 (a,b)" in status.why_not_ready
+    assert "3 of 4 daemons must agree" in status.why_not_ready
+    assert "knows only 2 (a,b)" in status.why_not_ready
 
 
 @pytest.mark.parametrize("count", [2, 4])
@@ -431,7 +431,7 @@ def test_join_endpoints_can_change_while_a_daemon_waits(cluster: MakeCluster, ma
     made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
     made.add("b", join="x")
     made.run(3)
-    assert "asking x:1" in made.status("b").why_not_ready
+    assert "contacting x:1" in made.status("b").why_not_ready
     told = made.answer("b", SetJoin((Endpoint("a", 1),)))
     assert isinstance(told, Status)
     made.sent.clear()

@@ -195,7 +195,7 @@ def test_the_wait_before_serving_alone_is_shown(world: Cluster) -> None:
     world.run(0.5)
 
     assert not world.status("a").ready
-    assert "serves alone in 1.5 s" in world.status("a").why_not_ready
+    assert "starts serving in 1.5 s" in world.status("a").why_not_ready
 
 
 def test_a_seed_with_an_empty_store_that_served_alone_learns_it_later(world: Cluster) -> None:

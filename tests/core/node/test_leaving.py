@@ -296,7 +296,7 @@ def test_an_elector_waits_until_others_are_chosen(cluster: MakeCluster, make_poo
     it.ask("b", Leave())
     it.run(10)
     assert "b" not in it.ended
-    assert "who keeps the roster after it" in it.status("b").why_not_ready
+    assert "replace it as an elector" in it.status("b").why_not_ready
 
     it.cut = set()
     wait(it, "b")
@@ -354,7 +354,7 @@ def test_the_last_two_wait_for_each_other(three: Cluster) -> None:
         three.ask(name, Leave())
     three.run(10)
     assert not three.ended
-    assert "leave too" in three.status("a").why_not_ready
+    assert "cordoned or leaving" in three.status("a").why_not_ready
     three.answer("c", Stay())
     wait(three, "a")
     wait(three, "b")

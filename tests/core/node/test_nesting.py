@@ -265,7 +265,7 @@ def test_pools_follow_the_rules_for_kinds(nested: Nested) -> None:
         assert (Reason.CONFLICT, True) == (refusal.reason, detail in refusal.detail), refusal
     net = nested.use("net").pool
     refusal = nested.refused(ChangePool("net", net, replace(net, kind=PrefixKind.LOOPBACK)))
-    assert "a pool keeps its kind" in refusal.detail
+    assert "a pool's kind cannot be changed" in refusal.detail
 
 
 def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:

@@ -79,8 +79,8 @@ def test_a_node_gets_another_pod_cidr(cluster: MakeCluster) -> None:
     ("cidr", "expected"),
     [
         ("10.9.1.0/24", "10.9.1.0/24, the podCIDR of this node, is in no range of pool pods (10.244.0.0/22)"),
-        ("10.244.1.0/25", "10.244.1.0/25, the podCIDR of this node, is no /24"),
-        ("10.244.2.0/23", "10.244.2.0/23, the podCIDR of this node, is no /24"),
+        ("10.244.1.0/25", "10.244.1.0/25, the podCIDR of this node, is not a /24"),
+        ("10.244.2.0/23", "10.244.2.0/23, the podCIDR of this node, is not a /24"),
         ("fd00::/64", "this node has no podCIDR for IPv4"),
         ("10.244.0.0/24", "10.244.0.0/24, the podCIDR of this node, belongs to a"),
     ],

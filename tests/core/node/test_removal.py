@@ -352,7 +352,7 @@ def test_a_newcomer_says_what_its_electors_wait_for(upgraded: Cluster, make_pool
     it.add("d", join="a")
     it.run(8)
     why = it.status("d").why_not_ready
-    assert "not heard yet: a, b, c; run weaveipam check on c" in why
+    assert "no response from a, b, c; run weaveipam check on c" in why
     assert why.endswith("weaveipam peer remove c")
     (problem,) = it.answer("a", GetCheck()).problems
     assert "weaveipam peer remove c" in problem.detail

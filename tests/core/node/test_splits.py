@@ -265,5 +265,5 @@ def test_the_finding_ends_after_an_hour() -> None:
     meet(it)
     splits = it.running("a")._splits
 
-    assert ". Look at weaveipam pools" in splits.problems(it.now)[0].detail
+    assert ". Review the output of weaveipam pools" in splits.problems(it.now)[0].detail
     assert not splits.problems(it.now + 3600)

@@ -234,7 +234,7 @@ def test_a_prefix_that_contains_others_cannot_be_removed() -> None:
 )
 def test_a_prefix_is_a_cidr(text: str, parts: str) -> None:
     """A prefix must be a CIDR, because other ranges could overlap without containing each other."""
-    with pytest.raises(ValueError, match=re.escape(f"{text} is no CIDR, but is made of {parts}")):
+    with pytest.raises(ValueError, match=re.escape(f"{text} is not a single CIDR; it consists of {parts}")):
         prefix(text, POOL)
 
 

@@ -191,19 +191,19 @@ def test_each_selector_has_one_text(text: str, canonical: str) -> None:
 @pytest.mark.parametrize(
     ("text", "character", "problem"),
     [
-        ("x=a||y=b", 3, "'a||y' is no value of a label: expected 1 to 63 letters"),
+        ("x=a||y=b", 3, "'a||y' is not a valid label value: expected 1 to 63 letters"),
         ("x==a==b", 5, "found '==', expected ',' before the next requirement, or the end"),
         ("!x=a", 3, "found '=', expected ',' before the next requirement, or the end"),
-        ("x<a", 3, "'a' is no integer of 64 bits"),
-        ("x>-1", 3, "'-1' is no value of a label"),
-        ("x> 9223372036854775808", 4, "'9223372036854775808' is no integer"),
-        ("x>=5", 3, "found '=', expected an integer behind '>'"),
-        ("x>", 3, "found the end, expected an integer behind '>'"),
-        ("x<,y", 3, "found ',', expected an integer behind '<'"),
+        ("x<a", 3, "'a' is not a 64-bit integer"),
+        ("x>-1", 3, "'-1' is not a valid label value"),
+        ("x> 9223372036854775808", 4, "'9223372036854775808' is not a 64-bit integer"),
+        ("x>=5", 3, "found '=', expected an integer after '>'"),
+        ("x>", 3, "found the end, expected an integer after '>'"),
+        ("x<,y", 3, "found ',', expected an integer after '<'"),
         ("x y", 3, "found 'y', expected '=', '==', '!=', '>', '<', 'in' or 'notin', or ','"),
         ("x && y", 3, "found '&&', expected '='"),
         ("x=a b", 5, "found 'b', expected ',' before the next requirement, or the end"),
-        ("x=(a)", 3, "found '(', expected a value behind '='"),
+        ("x=(a)", 3, "found '(', expected a value after '='"),
         ("x in", 5, "found the end, expected '(' and values"),
         ("x in a", 6, "found 'a', expected '(' and values"),
         ("x notin (a", 11, "found the end, expected ',' or ')'"),
@@ -211,19 +211,19 @@ def test_each_selector_has_one_text(text: str, canonical: str) -> None:
         ("x in ((a))", 7, "found '(', expected a value or ')'"),
         ("x in (a,b!)", 10, "found '!', expected ',' or ')'"),
         ("x in (a))", 9, "found ')', expected ',' before the next requirement, or the end"),
-        ("x in (a, -b)", 10, "'-b' is no value of a label"),
-        ("x,", 3, "found the end, expected a label's key, or '!' and one"),
-        ("x,,y", 3, "found ',', expected a label's key, or '!' and one"),
-        (",x", 1, "found ',', expected a label's key, or '!' and one"),
-        ("=a", 1, "found '=', expected a label's key, or '!' and one"),
-        ("!", 2, "found the end, expected a label's key"),
-        ("!!x", 2, "found '!', expected a label's key"),
-        ("x, -y", 4, "'-y' is no name of a label: expected 1 to 63 letters"),
-        ("Foo.com/x", 1, "'Foo.com' before the slash of 'Foo.com/x' is no DNS subdomain"),
-        ("a/b/c=1", 1, "'a/b' before the slash of 'a/b/c' is no DNS subdomain"),
-        ("a/=1", 1, "'' behind the slash of 'a/' is no name of a label"),
-        ("/a=1", 1, "'' before the slash of '/a' is no DNS subdomain"),
-        ("x=é", 3, "'é' is no value of a label"),
+        ("x in (a, -b)", 10, "'-b' is not a valid label value"),
+        ("x,", 3, "found the end, expected a label key, optionally preceded by '!'"),
+        ("x,,y", 3, "found ',', expected a label key, optionally preceded by '!'"),
+        (",x", 1, "found ',', expected a label key, optionally preceded by '!'"),
+        ("=a", 1, "found '=', expected a label key, optionally preceded by '!'"),
+        ("!", 2, "found the end, expected a label key"),
+        ("!!x", 2, "found '!', expected a label key"),
+        ("x, -y", 4, "'-y' is not a valid label name: expected 1 to 63 letters"),
+        ("Foo.com/x", 1, "'Foo.com' before the slash of 'Foo.com/x' is not a DNS subdomain"),
+        ("a/b/c=1", 1, "'a/b' before the slash of 'a/b/c' is not a DNS subdomain"),
+        ("a/=1", 1, "'' after the slash of 'a/' is not a valid label name"),
+        ("/a=1", 1, "'' before the slash of '/a' is not a DNS subdomain"),
+        ("x=é", 3, "'é' is not a valid label value"),
     ],
 )
 def test_errors_name_the_place(text: str, character: int, problem: str) -> None:
@@ -301,6 +301,6 @@ def test_every_wrong_label_is_named() -> None:
 
     problems = labels_problems({"-a": "x", "b": "y z", "c": True, 5: "x"})
 
-    assert ["'-a' is no name ", "b: 'y z' is no v", "c: expected a te", "expected a text,"] == [
+    assert ["'-a' is not a va", "b: 'y z' is not ", "c: expected a te", "expected a text,"] == [
         problem[:16] for problem in problems
     ]

@@ -154,7 +154,7 @@ def test_a_refusal_has_the_selectors_of_the_pools() -> None:
 
     assert isinstance(refusal, Refusal)
     assert "edge serves only nodes with zone=edge (this one has zone=core)" in refusal.detail
-    assert "by-hand serves only requests that name it" in refusal.detail
+    assert "by-hand serves only requests that specify it" in refusal.detail
 
 
 def test_a_refusal_does_not_list_all_pools() -> None:
@@ -166,7 +166,7 @@ def test_a_refusal_does_not_list_all_pools() -> None:
 
     assert isinstance(refusal, Refusal)
     assert "request: z serves only nodes with zone=edge" in refusal.detail
-    assert "m1 serves only requests that name it and 7 other pools do not either." in refusal.detail
+    assert "m1 serves only requests that specify it and 7 other pools do not either." in refusal.detail
     assert "m2" not in refusal.detail
 
 

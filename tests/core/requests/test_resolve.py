@@ -75,7 +75,7 @@ def test_an_excluded_address_is_refused() -> None:
     refusal = resolve(Allocate("k", wants=(want,)), POOLS)
 
     assert isinstance(refusal, Refusal)
-    assert "sets it aside" in refusal.detail
+    assert "reserves it" in refusal.detail
     assert (Cause.UNUSABLE_ADDRESS, refusal.detail.split()[0]) == (refusal.cause, refusal.subject)
 
 
@@ -144,7 +144,7 @@ def test_an_index_outside_the_pool_is_refused() -> None:
     """An index outside the pool, or of an excluded address, is rejected."""
     assert "its IPv4 addresses are 0 to 11" in refused(Want(index=12))
     assert "0.0.0.17 cannot be allocated from pool kept" in refused(Want(index=1))
-    assert "Leave out the range" in refused(Want(index=1, prefix_length=31))
+    assert "Omit the range" in refused(Want(index=1, prefix_length=31))
 
 
 def test_a_name_gets_its_pre_allocated_address() -> None:
@@ -158,8 +158,8 @@ def test_a_pre_allocated_address_needs_its_name() -> None:
     """A request for a pre-allocated address is rejected unless it has the right name."""
     want = Want(Family.V4, within=(Range(33, 34),))
 
-    assert "kept for vm" in refused(want)
-    assert "kept for vm" in refused(want, name="another")
+    assert "reserved for vm" in refused(want)
+    assert "reserved for vm" in refused(want, name="another")
     assert (APART,) == resolved(want, name="vm").slices
 
 
@@ -207,10 +207,13 @@ def test_a_refused_address_has_its_place() -> None:
         Reason.NOT_FOUND,
         "0.0.0.9 is in no pool of network default. To list the pools: weaveipam pools",
     )
-    assert why(17, "blue") == (Reason.INVALID, "0.0.0.17 is in pool red, not in pool blue. Name that pool.")
+    assert why(17, "blue") == (
+        Reason.INVALID,
+        "0.0.0.17 is in pool red, not in pool blue. Specify that pool.",
+    )
     assert why(0) == (
         Reason.INVALID,
-        "0.0.0.0 cannot be allocated from pool blue, which sets it aside. Request another address.",
+        "0.0.0.0 cannot be allocated from pool blue, which reserves it. Request another address.",
     )
 
 
@@ -229,8 +232,8 @@ def test_a_range_of_a_pool_with_selectors_is_refused_with_the_selector() -> None
 
     assert isinstance(found, Refusal)
     assert (
-        "0.0.0.16/29 is in pool apart, which serves only namespaces with env notin (prod) "
-        "(the request does not contain its label env). Name the pool in the request."
+        "0.0.0.16/29 is in pool apart, which serves only namespaces with env notin (prod) (the request "
+        "does not contain its label env). Specify the pool in the request."
     ) == found.detail
     named = replace(want, pools=("apart",))
     assert not isinstance(resolve(Allocate("k", wants=(named,)), pools, {}), Refusal)

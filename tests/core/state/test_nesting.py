@@ -65,9 +65,9 @@ def test_addresses_that_move_between_pools() -> None:
     ("outer", "why"),
     [
         (pool("p", "0.0.0.0/24", "nonsense"), "there is no kind nonsense; use one of: aggregate, network"),
-        (Pool("p", "default", (*TOP.ranges, *PLAIN.ranges), kind="pool"), "one CIDR, and not 2 ranges"),
-        (Pool("p", "default", (PoolRange(Family.V4, Range(0, 3), 32),), kind="pool"), "is no CIDR"),
-        (pool("p", "0.0.0.1/32", "loopback"), "0.0.0.1 is one address"),
+        (Pool("p", "default", (*TOP.ranges, *PLAIN.ranges), kind="pool"), "one CIDR, not 2 ranges"),
+        (Pool("p", "default", (PoolRange(Family.V4, Range(0, 3), 32),), kind="pool"), "is not a single CIDR"),
+        (pool("p", "0.0.0.1/32", "loopback"), "0.0.0.1 is a single address"),
     ],
 )
 def test_pools_that_are_not_prefixes(outer: Pool, why: str) -> None:

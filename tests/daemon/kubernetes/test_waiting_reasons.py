@@ -49,7 +49,7 @@ def told(entry: Entry | None, node: FormationStatus = ME, waited_s: float = 0.0,
         (None, "there is no ConfigMap kube-system/weaveipam-cluster"),
         (Entry("1"), "waiting for node-2 (192.0.2.2:1) to report whether there is a cluster"),
         (Entry("1", "node-2#1"), "waiting for a member of the cluster that node-2 forms"),
-        (Entry("1", "", CLUSTER), f"waiting for a member of cluster {CLUSTER} to respond; asking node-"),
+        (Entry("1", "", CLUSTER), f"waiting for a member of cluster {CLUSTER} to respond; contacting node-"),
         (Entry("1", "node-1#0000000000000006"), "has lost its disk since. If no host has the data"),
     ],
 )

@@ -41,7 +41,7 @@ def test_a_selector_can_select_nothing(calico: str) -> None:
         ("name contains 'web'", "do not support 'contains'"),
         ("name starts with 'web'", "do not support 'starts with'"),
         ("global()", "do not support global()"),
-        ("zone == 'a,b'", "'a,b' is no value of a label"),
+        ("zone == 'a,b'", "'a,b' is not a valid label value"),
         ("zone = 'a'", "character 5"),
         ("zone == 'a", "character 8"),
         ("(zone == 'a'", "character 13"),

@@ -29,7 +29,7 @@ def test_all_forms_are_read() -> None:
     ("entry", "said"),
     [
         ({"zone": "a"}, "expected matchLabels or matchExpressions"),
-        ({"matchLabels": {"a b": "c"}}, "no name of a label"),
+        ({"matchLabels": {"a b": "c"}}, "not a valid label name"),
         ({"matchExpressions": [{"key": "a", "operator": "in"}]}, "expected an operator"),
         ({"matchExpressions": [{"key": "a", "operator": "In"}]}, "needs values"),
     ],

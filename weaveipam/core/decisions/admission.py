@@ -63,8 +63,8 @@ class Admission:
         """Returns a message that lists the electors that have not responded, with advice."""
         awaited = state.electors - self.admitted_by
         names = ", ".join(display_name(elector, self._membership) for elector in sorted(awaited))
-        message = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"
-        return f"{message}; {advise(awaited) or 'if this lasts, run weaveipam check on one of them'}"
+        message = f"waiting for a majority of the electors to admit this daemon; no response from {names}"
+        return f"{message}; {advise(awaited) or 'if this persists, run weaveipam check on one of them'}"
 
     def _forget_old_votes(self, state: AcceptorState) -> None:
         if self._number != state.config.number:

@@ -414,7 +414,7 @@ class DecisionMember:
         ):
             return [*self.acceptor.adopt(config, now), *self.proposer.after_decision(now)]
         why = f"{header.sender.name} knows a decision that was made without this daemon"
-        return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
+        return [TakeNewIdentity(f"{why}: it was removed, or its disk was restored from an older copy")]
 
     def replace_config(self, header: Header, config: ClusterConfig, now: float) -> list[Step]:
         """Resolves a split brain by adopting a member's different configuration with the same number."""

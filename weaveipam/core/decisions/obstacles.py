@@ -45,11 +45,11 @@ def objection(member: Peer, declined: Declined) -> str:
         case Objection.CLOSED:
             return f"{member.name} knows that {names} is to be removed too"
         case Objection.BALLOT:
-            return f"{member.name} takes part in another ballot"
+            return f"{member.name} is taking part in another ballot"
         case Objection.ROSTER_GREW:
-            return f"{member.name} has admitted a new member meanwhile"
+            return f"{member.name} has just admitted a new member"
         case Objection.DECIDED | Objection.UNKNOWN:
-            return f"{member.name} knows more or fewer decisions than this daemon"
+            return f"{member.name} is not at the same decision as this daemon"
 
 
 def still_running(daemons: Collection[Peer]) -> str:
@@ -211,7 +211,7 @@ class RemovalAdvisor:
         if owned:
             effect = f"No node can allocate {short_count(sum(owned.values()))} addresses"
         else:
-            effect = "Removals may wait" if self.state.config.by_majority else "Nothing is decided"
+            effect = "Removals may be blocked" if self.state.config.by_majority else "Decisions are blocked"
         sentences = [cause, f"{effect} meanwhile", self._first_step(down, earlier)]
         if down and not self.on_kubernetes:
             sentences += self._describe_causes(down)

@@ -75,7 +75,7 @@ def exceeded_limit(
     if ranges_count > max(RANGES_MAX, had_ranges):
         return (
             f"all pools together would have {ranges_count} ranges. A cluster has at most {RANGES_MAX}: "
-            "write neighbouring ranges as one."
+            "combine adjacent ranges."
         )
     return ""
 
@@ -226,10 +226,12 @@ def _refuse_invalid_change(pool: Pool, replacement: Pool | None, others: Collect
             if problem := nesting.removal_problem(prefixes(others, pool.network), prefix):
                 return Refusal(Reason.IN_USE, problem)
     elif pool.network != replacement.network:
-        return Refusal(Reason.INVALID, f"a pool stays in its network; {pool.name} is in {pool.network}")
+        return Refusal(
+            Reason.INVALID, f"a pool's network cannot be changed; {pool.name} is in {pool.network}"
+        )
     elif pool.kind != replacement.kind:
         kind = f"kind {pool.kind}" if pool.kind else "no kind"
-        return Refusal(Reason.INVALID, f"a pool keeps its kind; {pool.name} is of {kind}")
+        return Refusal(Reason.INVALID, f"a pool's kind cannot be changed; {pool.name} has {kind}")
     return None
 
 
@@ -267,7 +269,10 @@ def _conflict_message(change: ChangePool, current: Pool | None) -> str:
     if current is None:
         return f"there is no pool {change.name}. To list the pools: weaveipam pools"
     if is_automatic(current):
-        return f"weaveipam uses the name {change.name} itself. Choose another name for the pool."
+        return f"the name {change.name} is reserved. Choose another name for the pool."
     if change.base is None and change.wanted is not None:
         return f"pool {change.name} already exists. To change it: weaveipam pool change {change.name}"
-    return f"somebody else changed pool {change.name} at the same time. Look at it, and repeat your change."
+    return (
+        f"another client changed pool {change.name} at the same time. Review the pool, and repeat your "
+        "change."
+    )

@@ -80,7 +80,7 @@ class Progress:
             # The wrong names are the members that are not listed, and the listed names that are unknown.
             why = wrong_survivors({peer.name for peer in members} - survivors | survivors - known_names)
             if self._missing_survivors and not why:
-                why = "with --survivors, the removal begins only when all remaining daemons answer"
+                why = "with --survivors, the removal begins only when all remaining daemons respond"
         if why:
             self.objections[state.me] = self._survivors_objection = why
         return not why
@@ -116,11 +116,7 @@ class Progress:
         """Explains why a client's change was not decided before its deadline."""
         owners = self._attendance.awaited_owners([request], now)
         why = self._why_waiting(proposal, owners, self._attendance.missing_electors())
-        return (
-            why
-            or self.obstacles(proposal, now)
-            or "the members decide something else first; try again shortly"
-        )
+        return why or self.obstacles(proposal, now) or "another decision is in progress; try again shortly"
 
     def why_stalled(self, proposal: Proposal | None, now: float, *, busy: bool) -> str:
         """Lists the unreachable members that block a change or the ballot, with advice; empty if none do."""
@@ -149,7 +145,7 @@ class Progress:
             electors: The unreachable electors if the quorum is lost, and otherwise empty.
         """
         if owners:
-            advice = self._advise(owners) or "if this lasts, run weaveipam check"
+            advice = self._advise(owners) or "if this persists, run weaveipam check"
             return f"{describe_unreachable_owners(owners, self._membership)}; {advice}"
         if proposal is not None and proposal.uses:
             return f"{in_use(proposal.uses)}; release them, or wait longer"

@@ -180,7 +180,9 @@ class Proposer:
         queued = self.changes.add(request_id, change, now, self._acceptor.pools)
         request = queued.request(self._acceptor.state.config)
         if not isinstance(request, Refusal) and len(self.changes) > CHANGES_MAX:
-            request = Refusal(Reason.OVERLOADED, f"{CHANGES_MAX} changes wait already; try again shortly")
+            request = Refusal(
+                Reason.OVERLOADED, f"{CHANGES_MAX} changes are already waiting; try again shortly"
+            )
         if isinstance(request, Refusal):
             return [*self.changes.refuse_last(request)]
         self._is_housekeeping = False

@@ -77,13 +77,13 @@ class FounderElection:
         names = ",".join(peer.name for peer in votes)
         if len(votes) < self.quorum:
             return (
-                f"of {self.expected} daemons {self.quorum} must agree on a cluster, and this one knows "
-                f"{len(votes)} ({names}); are the others running with --init consensus={self.expected}, "
-                "and does --join reach them?"
+                f"{self.quorum} of {self.expected} daemons must agree on a cluster, but this one knows only "
+                f"{len(votes)} ({names}); are the others running with --init consensus={self.expected}, and "
+                "does --join reach them?"
             )
         missing = {vote.name for vote in votes.values() if vote is not None and vote not in votes}
         if not missing:
-            return f"agreeing on a new cluster with {names}; {self.quorum} of {self.expected} must answer"
+            return f"agreeing on a new cluster with {names}; {self.quorum} of {self.expected} must respond"
         return (
             f"waiting for {','.join(sorted(missing))} to form the cluster; run weaveipam status there, since "
             "it may only be unreachable; if its host is permanently down, or lost its disk, "

@@ -318,7 +318,8 @@ class Formation:
             names = ",".join((self._me.name, *(other.header.sender.name for other in voters)))
             return (
                 f"more daemons than expected were started with --init {self._options.init} ({names}): start "
-                "the surplus with --init observe; if one of them is permanently gone, start the others again"
+                "the extra ones with --init observe; if one of them is permanently gone, start the others "
+                "again"
             )
         reason = self._others.earlier_identity()
         earlier = self.known.others(self._me)
@@ -326,15 +327,15 @@ class Formation:
             reason = f"another daemon knew an earlier identity of this one ({earlier[-1]})"
         if reason:
             return (
-                f"{reason}, so it does not vote, and joins the cluster that the others form; "
-                "if there is none, and they cannot form one, "
-                "stop all, remove their data directories, and start them again"
+                f"{reason}, so it does not vote, and joins the cluster that the others form; if there is "
+                "none, and they cannot form one, stop all daemons, remove their data directories, and "
+                "start them again"
             )
         if self._accepted_from is not None:
             return (
                 f"in an earlier release this daemon agreed to a cluster of {self._accepted_from.name}: run "
-                "weaveipam status there, since it may be down or cut off; if its host is permanently down, "
-                "stop all, remove their data directories, and start them again"
+                "weaveipam status there, since it may be down or unreachable; if its host is permanently "
+                "down, stop all daemons, remove their data directories, and start them again"
             )
         return (
             ""
@@ -412,7 +413,7 @@ class Formation:
             return f"{why}{self._others.describe_conflicting_options(init)}"
         if not init.seeds:
             endpoints = ", ".join(map(str, self.endpoints())) or "nobody: give --join"
-            return f"waiting for a member of a cluster to answer; asking {endpoints}"
+            return f"waiting for a member of a cluster to respond; contacting {endpoints}"
         if self._me.name not in init.seeds:
             return f"waiting for the seeds {','.join(init.seeds)} to form a cluster"
         return self._seeds.why(self._other_join_endpoints)

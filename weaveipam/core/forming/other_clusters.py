@@ -44,9 +44,9 @@ class OtherClusters:
             return []
         advice = (
             f"{header.sender.name} belongs to cluster {header.cluster_id.hex()}, and this daemon to "
-            f"{ours.hex()}; clusters never merge: choose one to give up, stop all pods that have its "
-            "addresses, stop its daemons, remove their data directories, and start them with --init observe "
-            "and --join a member of the other cluster"
+            f"{ours.hex()}; clusters never merge: choose one to discard, stop all pods that have its "
+            "addresses, stop its daemons, remove their data directories, and start them with --init "
+            "observe and --join a member of the other cluster"
         )
         if header.cluster_id in self._clusters or len(self._recent_clusters(now)) < CLUSTERS_MAX:
             self._clusters[header.cluster_id] = (now, advice)

@@ -104,7 +104,7 @@ class OtherDaemons:
                 endpoint not in responsive
                 and self._inquiry_counts.get(endpoint, 0) < UNANSWERED_INQUIRIES_MAX
             ):
-                return f"{endpoint} is still being asked for a cluster"
+                return f"{endpoint} has not yet reported whether it is in a cluster"
         return ""
 
     def describe_unresponsive(self, endpoints: Sequence[Endpoint]) -> str:

@@ -263,7 +263,10 @@ class RollbackWitness:
         # The disk is outdated if the witness had a higher mark before this process started, or has one now.
         lost = reply.before is not None and reply.before > self._initial_mark
         if lost or reply.mark > self._mark or reply.proven > self._proven:
-            why = "members know of later allocations than its own store, so its disk went back in time"
+            why = (
+                "members know of allocations that its store lacks, so its disk was restored from an older "
+                "copy"
+            )
             return [TakeNewIdentity(why)]
         self.confirmed = self.confirmed or reply.before == self._initial_mark
         self._confirmed_marks[header.sender] = reply.mark

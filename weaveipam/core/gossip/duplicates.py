@@ -180,8 +180,8 @@ class DuplicateIdentity:
         self.may_be_duplicate = self.may_be_duplicate or notice.identity >= me
         if notice.identity == me:
             self.why = (
-                f"members see this daemon at {notice.endpoint}, and admit it here once nothing answers there."
-                " If these members have stopped too, restart this daemon"
+                f"members see this daemon at {notice.endpoint}, and admit it here once that endpoint stops "
+                "responding. If these members have stopped too, restart this daemon"
             )
             return []
         self.why = (

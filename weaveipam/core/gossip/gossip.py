@@ -491,7 +491,8 @@ class Gossip:
         if not self._stall_s or now < self._stall_reported_at + STALL_REPORT_INTERVAL_S:
             return []
         detail = (
-            "the clock jumped, or the daemon could not run. It suspects no member because of missed packets"
+            "the clock jumped, or the daemon was stalled. Packets that it missed are not counted against "
+            "members"
         )
         report = Report.warning("stalled", longest_s=f"{self._stall_s:.1f}", detail=detail)
         self._stall_s, self._stall_reported_at = 0.0, now

@@ -44,7 +44,7 @@ class ReplayWindows:
         if highest - counter >= WINDOW:
             return f"it is older than the last {WINDOW} packets of its sender"
         # Test bit `highest - counter` of the bitmap.
-        return "it was opened before" if seen >> highest - counter & 1 else None
+        return "it was already received" if seen >> highest - counter & 1 else None
 
     def note(self, session: bytes, counter: int) -> None:
         """Records a packet's counter. Call it only for authentic packets that were not rejected."""

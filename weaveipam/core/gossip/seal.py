@@ -183,7 +183,7 @@ class Seal:
             content = cipher.decrypt(nonce, memoryview(packet)[HEADER_BYTES:], packet[:HEADER_BYTES])
         except InvalidTag:
             raise RejectedPacketError(
-                "forged-packet", f"it was changed, or not encrypted with key {key.id}"
+                "forged-packet", f"it was modified, or not encrypted with key {key.id}"
             ) from None
         self._replay.note(session, counter)
         return content, key
@@ -201,7 +201,7 @@ class Seal:
     def _parse_header(self, packet: bytes) -> tuple[Key, bytes, int]:
         """Parses a sealed packet's header into its key, session ID and counter."""
         if not OVERHEAD_BYTES <= len(packet) <= STREAM_BYTES_MAX:
-            raise RejectedPacketError("forged-packet", f"sealed packet of {len(packet)} bytes")
+            raise RejectedPacketError("forged-packet", f"encrypted packet of {len(packet)} bytes")
         tag = packet[1 : 1 + KEY_ID_BYTES]
         key = self._keys.get(tag)
         if key is None:

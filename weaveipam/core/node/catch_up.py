@@ -52,7 +52,7 @@ QUORUM_TIMEOUT_S = 2.0
 _FINAL_REASONS = frozenset((Reason.NOT_READY, Reason.OVERLOADED, Reason.IN_USE, Reason.NOT_OWNER))
 """The reasons for rejecting an allocation that do not depend on the pool configuration."""
 _BEHIND = Refusal(
-    Reason.NOT_READY, "this daemon has not received the last changes of pools yet. Try again in a moment."
+    Reason.NOT_READY, "this daemon has not received the latest pool changes yet. Try again in a moment."
 )
 
 _UNCONFIRMED = (

@@ -276,7 +276,7 @@ class Node:
             case Allocate() | ChangePool() | ChangeNetwork() | GetPools():
                 steps = self._catch_up.handle(request_id, request, now)
             case Release() | Collect() if self._follower.recovered:
-                detail = "the recovered allocations are loaded when the daemon has joined. Try again."
+                detail = "the recovered allocations will be loaded once the daemon has joined. Try again."
                 steps = [Reply(request_id, Refusal(Reason.NOT_READY, detail))]
             case Release():
                 steps = [*self._catch_up.release(request), *self._manager.release(request_id, request, now)]

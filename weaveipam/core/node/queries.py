@@ -216,7 +216,8 @@ class Queries:
             return self.not_ready(now)
         if len(query.names) > REMOVED_MAX // 2:  # each daemon may also have an earlier identity
             detail = (
-                f"the request names {len(query.names)} daemons. Remove at most {REMOVED_MAX // 2} at once."
+                f"the request specifies {len(query.names)} daemons. Remove at most {REMOVED_MAX // 2} at "
+                "once."
             )
             return Refusal(Reason.INVALID, detail)
         identities = self._identities()
@@ -285,8 +286,8 @@ class Queries:
         if not running:
             return view
         detail = (
-            f"{', '.join(map(str, running))} was not removed: it runs, or has stopped just now. "
-            "It is removed once it no longer answers"
+            f"{', '.join(map(str, running))} was not removed: it is running, or has only just stopped. It "
+            "will be removed once it stops responding"
         )
         awaited = {*view.awaited, *(peer.name for peer in running)}
         return replace(
@@ -444,7 +445,7 @@ class Queries:
             departure = self._leave_progress(now)
             return departure.state, departure.why
         if self._startup.newcomer:
-            return "syncing", "waiting for a member to send what it knows about the cluster"
+            return "syncing", "waiting for a member to send the cluster's state"
         if not self._decisions.admitted and self._manager.serving:
             return "syncing", self._decisions.admission.why(self._decisions.acceptor.state, self.advice)
         if not self._manager.serving:
@@ -456,7 +457,7 @@ class Queries:
         if now < self._gossip.duplicates.refused_until:
             return self._gossip.duplicates.why
         left_s = max(0.0, self._startup.alone_at - now)
-        return f"waiting for members to answer before serving; it serves alone in {left_s:.1f} s if none does"
+        return f"waiting for members to respond; if none does, this daemon starts serving in {left_s:.1f} s"
 
     def _members(self, now: float) -> MemberList:
         sizes = self._local.rings.sizes()

@@ -135,7 +135,7 @@ class Splits:
             return [*self.summary(header)]
         config = self._acceptor.state.config
         reports = self._report(
-            header, (config.number, digest), "That daemon takes the result of this one", now
+            header, (config.number, digest), "That daemon will adopt this daemon's result", now
         )
         return [*reports, SendMessage(header.endpoint, ConfigShare(config), stream=True)]
 
@@ -175,8 +175,8 @@ class Splits:
         self._reported, self._report_until = loser, now + REPORT_DURATION_S
         self._detail = (
             f"{header.sender.name} and {self._local.me.name} had different results of decision {loser[0]}, "
-            f"because the disk of an elector was restored. {outcome}. "
-            "Look at weaveipam pools, and repeat the changes that are missing. Then run weaveipam check --all"
+            f"because the disk of an elector was restored. {outcome}. Review the output of weaveipam pools, "
+            "and repeat the changes that are missing. Then run weaveipam check --all"
         )
         return [
             Report.error("decisions-split", number=loser[0], peer=str(header.sender), detail=self._detail)
@@ -185,5 +185,5 @@ class Splits:
 
 def _describe_outcome(before: ClusterConfig, after: ClusterConfig) -> str:
     names = [name for name, _, _ in differences(before.pools, after.pools) if not is_automatic_name(name)]
-    summary_text = "This daemon has taken the other result"
+    summary_text = "This daemon has adopted the other result"
     return f"{summary_text}, which differs in these pools: {listed(names)}" if names else summary_text

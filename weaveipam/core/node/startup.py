@@ -140,7 +140,10 @@ class Startup:
         self._audit_at = now + AUDIT_S
         if not any([self._manager.local.rings.audit(), self._gossip.audit()]):
             return []
-        detail = "statements in memory are not what they were; what members know will be compared with them"
+        detail = (
+            "the statements in memory have changed unexpectedly, and will be compared with those of other "
+            "members"
+        )
         return [Report.error("memory-damaged", detail=detail)]
 
     @property
@@ -205,7 +208,7 @@ class Startup:
         steps = self.serve(now)
         if self._formation.endpoints():
             source = "member" if self._synced_at == math.inf else "witness of its mark"
-            detail = f"no {source} answered; serving from what this daemon owned when it stopped"
+            detail = f"no {source} responded; serving from the ranges that this daemon owned when it stopped"
             steps.insert(0, Report.warning("serving-alone", detail=detail))
         return steps
 

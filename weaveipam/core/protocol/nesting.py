@@ -84,11 +84,13 @@ class Prefix:
     range: Range
 
     def __post_init__(self) -> None:
-        assert self.range.stop <= self.family.size, f"{self.range} is beyond all addresses"
+        assert self.range.stop <= self.family.size, f"{self.range} is outside the address space"
         parts = list(blocks(self.range))
         if len(parts) > 1:
             texts = listed([format_range(self.family, part) for part in parts])
-            raise ValueError(f"{format_range(self.family, self.range)} is no CIDR, but is made of {texts}")
+            raise ValueError(
+                f"{format_range(self.family, self.range)} is not a single CIDR; it consists of {texts}"
+            )
 
     def __str__(self) -> str:
         return f"{self.cidr} {self.name!r}"

@@ -125,12 +125,12 @@ def key_problem(key: str) -> str | None:
     """Returns why `key` is not a valid label key (`[PREFIX/]NAME`), or None if it is valid."""
     prefix, slash, name = key.rpartition("/")
     if len(name) > NAME_CHARACTERS_MAX or not _NAME.fullmatch(name):
-        where = f" behind the slash of {key!r}" if slash else ""
-        return f"{name!r}{where} is no name of a label: {_EXPECTED_NAME}"
+        where = f" after the slash of {key!r}" if slash else ""
+        return f"{name!r}{where} is not a valid label name: {_EXPECTED_NAME}"
     if slash and (len(prefix) > PREFIX_CHARACTERS_MAX or not _SUBDOMAIN.fullmatch(prefix)):
         return (
-            f"{prefix!r} before the slash of {key!r} is no DNS subdomain: expected at most"
-            f" {PREFIX_CHARACTERS_MAX} lower-case letters, digits, '-' and '.', such as example.com"
+            f"{prefix!r} before the slash of {key!r} is not a DNS subdomain: expected at most "
+            f"{PREFIX_CHARACTERS_MAX} lower-case letters, digits, '-' and '.', such as example.com"
         )
     return None
 
@@ -139,7 +139,7 @@ def value_problem(value: str) -> str | None:
     """Returns why `value` is not a valid label value, or None if it is valid."""
     if not value or (len(value) <= NAME_CHARACTERS_MAX and _NAME.fullmatch(value)):
         return None
-    return f"{value!r} is no value of a label: {_EXPECTED_NAME}, or nothing"
+    return f"{value!r} is not a valid label value: {_EXPECTED_NAME}, or nothing"
 
 
 def labels_problems(labels: Mapping[Any, Any]) -> list[str]:
@@ -191,7 +191,7 @@ class _Parser:
         absent = self.peek() == "!"
         if absent:
             self.take()
-        key = self.word("a label's key" if absent else "a label's key, or '!' and one", key_problem)
+        key = self.word("a label key" if absent else "a label key, optionally preceded by '!'", key_problem)
         if absent or self.peek() in ("", ","):
             return Requirement(key, Operator.ABSENT if absent else Operator.EXISTS)
         return self.comparison(key)
@@ -210,15 +210,15 @@ class _Parser:
         if operator in _NUMERIC_OPERATORS:
             number = _parse_integer(values[0])
             if number is None:
-                raise self.error(f"{values[0]!r} is no integer of 64 bits", at)
+                raise self.error(f"{values[0]!r} is not a 64-bit integer", at)
             values = [str(number)]
         return Requirement(key, operator, tuple(sorted(set(values))))
 
     def value(self, sign: str) -> str:
         """Parses the value after an operator. It may be empty, except after `<` and `>`."""
         if sign in ("<", ">"):
-            return self.word(f"an integer behind {sign!r}")
-        return "" if self.peek() in ("", ",") else self.word(f"a value behind {sign!r}")
+            return self.word(f"an integer after {sign!r}")
+        return "" if self.peek() in ("", ",") else self.word(f"a value after {sign!r}")
 
     def value_set(self) -> list[str]:
         """Parses a set of values in parentheses. A missing entry is the empty value."""

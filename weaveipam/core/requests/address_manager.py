@@ -341,7 +341,7 @@ class AddressManager:
             )
             return [
                 TakeNewIdentity(
-                    f"members know what this daemon once said of {text}, and its own store does not"
+                    f"members have a statement by this daemon about {text} that its own store lacks"
                 )
             ]
         for addresses in change.gained:

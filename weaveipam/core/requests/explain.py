@@ -260,8 +260,8 @@ def why_no_name_pool(request: Allocate) -> str:
     """Explains that a network's first name timed out waiting for the decision to create its name pool."""
     return (
         f"{_describe_name(request)} is the first of its kind in network {request.network}, which needs a "
-        f"decision. The members did not make it within {request.wait_s:g} s. Try again, or see which of them "
-        "are down: weaveipam members"
+        f"decision. The members did not reach one within {request.wait_s:g} s. Try again, or see which of "
+        "them are down: weaveipam members"
     )
 
 
@@ -298,11 +298,11 @@ def _why_not_assembled(query: AddressQuery, waiting: WaitingClient) -> str:
         search.best_candidate for search in waiting.failed.values() if search.best_candidate is not None
     ]
     if not candidates:
-        return "others have none either. Release addresses, or request a smaller block."
+        return "other nodes have none either. Release addresses, or request a smaller block."
     block, free = max(candidates, key=lambda candidate: candidate[1])
     text = format_range(query.ring.family, block)
     if free == block.size:
-        return f"other nodes were quicker to take addresses of {text}. Try again."
+        return f"other nodes took addresses of {text} first. Try again."
     return (
         f"the best one, {text}, has {free} of {block.size} free. "
         "Release addresses in it, or request a smaller block."

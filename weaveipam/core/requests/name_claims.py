@@ -301,7 +301,7 @@ class NameClaims:
             return ""
         silent = sorted(self._state.electors - in_flight.replied)
         names = listed([display_name(elector, self._membership) for elector in silent])
-        return f"needs a majority of the electors, and {names} did not answer. Run weaveipam check"
+        return f"needs a majority of the electors, and {names} did not respond. Run weaveipam check"
 
     # Decisions
 

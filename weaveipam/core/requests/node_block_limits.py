@@ -147,7 +147,7 @@ class NodeBlockLimits:
             requested_text = ", ".join(format_range(family, addresses) for addresses in query.within)
             detail = (
                 f"{requested_text} is not in {format_range(family, block)}, this node's block of pool "
-                f"{pool_slice.pool}, or is set aside there. Ask the node that has its block."
+                f"{pool_slice.pool}, or is reserved there. Send the request to the node that has its block."
             )
             return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, requested_text)
         if not self._claims.serves(_unreserved_slice(pool_slice)):
@@ -185,8 +185,8 @@ class NodeBlockLimits:
             return Refusal(Reason.INVALID, detail)
         if block.size != (size := block_size(pool, family)):
             detail = (
-                f"{text}, the podCIDR of this node, is no /{family.prefix_length(size)}, as "
-                f"per_node of pool {pool.name} says. Set per_node to the prefix length of your podCIDRs."
+                f"{text}, the podCIDR of this node, is not a /{family.prefix_length(size)}, as per_node of "
+                f"pool {pool.name} requires. Set per_node to the prefix length of your podCIDRs."
             )
             return Refusal(Reason.INVALID, detail)
         owners = {run.owner.name for run in self._local.rings[ring].within(block)}

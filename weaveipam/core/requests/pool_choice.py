@@ -72,7 +72,7 @@ def candidates(
             return Refusal(Reason.NO_SUCH_POOL, f"{detail} {LIST_POOLS_HINT}")
     is_new_pod = bool(request.subject.name) and node_labels is not None
     if is_new_pod and (name := _requested_service_pool(request.network, want, pools)):
-        return Refusal(Reason.INVALID, f"pool {name} serves Services, and no pods. {LIST_POOLS_HINT}")
+        return Refusal(Reason.INVALID, f"pool {name} is for Services, not pods. {LIST_POOLS_HINT}")
     chosen = _choose(request, want, pools, node_labels)
     if isinstance(chosen, Refusal) or node_labels is None or not is_new_pod:
         return chosen
@@ -289,7 +289,7 @@ def _selecting_pools(
     )
     detail = (
         f"no pool of network {request.network} serves this request: {', '.join(explanations)}{more}. "
-        "Name a pool in the request, or create one without selectors."
+        "Specify a pool in the request, or create one without selectors."
     )
     return Refusal(Reason.NO_SUCH_POOL, detail)
 
@@ -343,7 +343,7 @@ def _why_pool_unsuitable(pool: Pool, in_range: Collection[str], label_sets: Iter
     `in_range` is the result of `_implied_by_ranges` for that want.
     """
     if pool.manual and pool.name not in in_range:
-        return "serves only requests that name it"
+        return "serves only requests that specify it"
     return _why_selectors_mismatch(pool, label_sets)
 
 

@@ -122,12 +122,12 @@ def _why_no_kind_fits(
     description = ("a block" if block else "an address") + (f" of kind {want.kind}" if want.kind else "")
     if not allowed:
         return (
-            f"there is no single address of kind {want.kind}. "
-            "Ask for a block, or use kind network, pool or loopback."
+            f"there is no single address of kind {want.kind}. Request a block, or use kind network, pool or "
+            "loopback."
         )
     kinds = " or ".join(f"kind {kind}" if kind else "no kind" for kind in allowed)
     others = [name for name in pools.names(network) if pools[name].kind in allowed]
-    advice = f"Use pool {listed(others)}." if others else "Create such a pool, or ask for another kind."
+    advice = f"Use pool {listed(others)}." if others else "Create such a pool, or request another kind."
     return f"{_describe_pools(names, pools)} cannot serve {description}: only pools of {kinds} can. {advice}"
 
 

@@ -109,7 +109,9 @@ class Recall:
         """Returns the error message for a request that is still waiting for the electors' records."""
         replied = () if self._fetch is None else (*self._fetch.responses, *self._fetch.unable)
         silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*replied})]
-        obstacle = f"{listed(silent)} did not answer" if self._fetch and silent else "it is not admitted yet"
+        obstacle = (
+            f"{listed(silent)} did not respond" if self._fetch and silent else "it has not been admitted yet"
+        )
         return (
             f"{self._local.me.name} has a new identity, and its disk may be out of date. It serves durable "
             f"keys once a majority of the electors has confirmed them, but {obstacle}. Run weaveipam check."

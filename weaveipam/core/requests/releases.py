@@ -48,7 +48,7 @@ class Releases:
         steps: list[Step] = []
         if request.key is not None:
             for waiting in self._waiting.of_key(request.network, request.key):
-                refusal = Refusal(Reason.CONFLICT, "the key was released while it waited")
+                refusal = Refusal(Reason.CONFLICT, "the key was released while the request was waiting")
                 steps += self._replies.refuse(waiting, refusal)
         if (why := self._names.recall.why_release_must_wait(request, self._is_lost)) is not None:
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]

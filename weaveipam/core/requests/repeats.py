@@ -86,8 +86,8 @@ class Repeats:
             return self._replies.refuse(waiting, self._confirmation.why_unconfirmed(existing))
         if shared_allocations.has_other_containers(self._local.allocations, existing, waiting.request):
             detail = (
-                f"an address of key {existing.key} was given to another key too. "
-                "To see both: weaveipam conflicts"
+                f"an address of key {existing.key} is also allocated to another key. To see both: weaveipam "
+                "conflicts"
             )
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
         return [

@@ -196,11 +196,11 @@ def why_malformed(request: Allocate) -> str:
         return f"a key must have 1 to {KEY_BYTES_MAX} bytes of text"
     if request.key.startswith(IDLE_NAME_PREFIX):
         return (
-            f"keys that begin with {IDLE_NAME_PREFIX} are reserved for names. "
-            "Ask for a sticky address with that name."
+            f"keys that begin with {IDLE_NAME_PREFIX} are reserved for names. Request a sticky address with "
+            "that name."
         )
     if request.cluster_wide and (request.sticky or request.ttl_s is not None):
-        return "a key that is unique in the cluster can be neither sticky nor have a time to live"
+        return "a cluster-wide key cannot be sticky or have a time to live"
     if request.sticky and (request.sticky_name or request.name or request.key).startswith(CLUSTER):
         return f"sticky names that begin with {CLUSTER} are reserved"
     name_bytes_max = KEY_BYTES_MAX - (len(IDLE_NAME_PREFIX) if request.sticky else 0)
@@ -344,7 +344,9 @@ class _Choice:
             preallocated_to = pools.preallocated_to(ring, within[0])
             if preallocated_to not in {None, self.request.name}:
                 text = format_range(family, within[0])
-                detail = f"{text} is kept for {preallocated_to}. Use that name, or request another address."
+                detail = (
+                    f"{text} is reserved for {preallocated_to}. Use that name, or request another address."
+                )
                 return Refusal(Reason.CONFLICT, detail)
             slices = [pools.slice_for(name, ring, within) for name in self.names]
         slices = [pool_slice for pool_slice in slices if self._has_any(pool_slice, within)]
@@ -391,7 +393,7 @@ class _Choice:
     def _address_at_index(self, index: int, ring: RingId) -> tuple[Range, ...] | Refusal:
         """Returns the address at position `index` in the first candidate pool that has the ring's family."""
         if self.want.within or self.want.prefix_length is not None:
-            detail = "an index stands for one address. Leave out the range and the prefix length."
+            detail = "an index specifies one address. Omit the range and the prefix length."
             return Refusal(Reason.INVALID, detail)
         name = next(name for name in self.names if self.pools.has_family(name, ring.family))
         offset = index
@@ -418,8 +420,8 @@ class _Choice:
         """Explains why no candidate pool has an address in `within`, or in the family if that is empty."""
         if not within:
             detail = (
-                f"every IPv{int(ring.family)} address in {_describe_pools(self.names)} is reserved. "
-                "Name another pool."
+                f"every IPv{int(ring.family)} address in {_describe_pools(self.names)} is reserved. Specify "
+                "another pool."
             )
             return Refusal(Reason.INVALID, detail)
         text = format_range(ring.family, within[0])
@@ -430,7 +432,7 @@ class _Choice:
         pool = self.names[0] if pool_range is None else pool_range[0]
         if pool in self.names:
             detail = (
-                f"{text} cannot be allocated from pool {pool}, which sets it aside. Request another address."
+                f"{text} cannot be allocated from pool {pool}, which reserves it. Request another address."
             )
             return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
         if not self.want.pools and (uncovered := why_uncovered(ring.network, self.want, self.pools)):
@@ -440,9 +442,9 @@ class _Choice:
             detail = f"{text} is in pool {pool}, which is restricted, and {why}. Use another range."
             return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
         detail = (
-            f"{text} is in pool {pool}, which {why}. Name the pool in the request."
+            f"{text} is in pool {pool}, which {why}. Specify the pool in the request."
             if why
-            else f"{text} is in pool {pool}, not in {_describe_pools(self.names)}. Name that pool."
+            else f"{text} is in pool {pool}, not in {_describe_pools(self.names)}. Specify that pool."
         )
         return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
 
@@ -465,8 +467,8 @@ def name_query(name: str, network: str, pools: Pools) -> AddressQuery | Refusal:
         overlapping_pools = [pools.range_at(ring, part.start) for part in meeting(pools.whole(ring), NAMES)]
         pool = next((other[0] for other in overlapping_pools if other is not None), automatic_name(network))
         detail = (
-            f"network {network} cannot keep this name, because pool {pool} takes the place of its list of "
-            f"names. You do not need a pool for names. To delete it: weaveipam pool delete {pool}"
+            f"network {network} cannot store this name, because pool {pool} occupies the range of its name "
+            f"list. You do not need a pool for names. To delete it: weaveipam pool delete {pool}"
         )
         return Refusal(Reason.NO_SUCH_POOL, detail)
     return AddressQuery(ring, (pools.slice_for(pool_range[0], ring, (addresses,)),), (addresses,), 1)

@@ -116,11 +116,11 @@ def _why_unrouted(pool: Pool) -> str:
     """Explains why a pool cannot be routed. Returns "" if it can."""
     if pool.network != DEFAULT_NETWORK:
         return (
-            f"pool {pool.name} is in network {pool.network}, and routes lead to the addresses of network "
-            f"{DEFAULT_NETWORK} only, as both may have the same ones"
+            f"pool {pool.name} is in network {pool.network}, but only network {DEFAULT_NETWORK} is routed, "
+            "because networks can have overlapping addresses"
         )
     if is_name_pool(pool):
-        return f"pool {pool.name} has addresses for names, which no interface ever has"
+        return f"pool {pool.name} only stores names, so its addresses are never assigned to an interface"
     return ""
 
 

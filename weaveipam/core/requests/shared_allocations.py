@@ -146,4 +146,7 @@ def why_used_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
     """Returns the error message for a name whose addresses are in use by containers on other nodes."""
     where = ", ".join(user.name for user in users)
     addresses = format_allocation(allocation)
-    return f"name {allocation.name} has {addresses}, which containers at {where} use. Delete these first."
+    return (
+        f"name {allocation.name} has {addresses}, which containers at {where} use. Delete those containers "
+        "first."
+    )

@@ -110,10 +110,10 @@ def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResu
             local.allocations.expirations.left_s(allocation, now),
         )
     if query.address is None:
-        return Refusal(Reason.INVALID, "a look-up names a key or an address")
+        return Refusal(Reason.INVALID, "a lookup needs a key or an address")
     family, address = query.address
     if not 0 <= address < family.size:
-        return Refusal(Reason.INVALID, f"{address} is no address of IPv{int(family)}")
+        return Refusal(Reason.INVALID, f"{address} is not an IPv{int(family)} address")
     ring = RingId(query.network, family)
     pool_range = local.pools.range_at(ring, address)
     if pool_range is None:
@@ -135,7 +135,7 @@ def _in_no_pool(local: LocalState, ring: RingId, address: int) -> str:
     ]
     if not others:
         return in_no_pool(text, ring.network)
-    elsewhere = f"but in one of network {listed(others)}. Name that network"
+    elsewhere = f"but in one of network {listed(others)}. Specify that network"
     return f"{text} is in no pool of network {ring.network}, {elsewhere}"
 
 

@@ -131,9 +131,9 @@ def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     if (owned, free) == (pool_space.owned, unused_count) and pool_space.used == _size(allocated):
         return []
     detail = (
-        f"pool {pool_slice.pool}, ring {pool_slice.ring}: by the accounts {pool_space.owned} owned, "
-        f"{unused_count} free or cooling and {pool_space.used} in use; by ring and leases {owned}, {free}, "
-        f"{_size(allocated)}. This is a bug: {REPORT_BUG}"
+        f"pool {pool_slice.pool}, ring {pool_slice.ring}: the counters show {pool_space.owned} owned, "
+        f"{unused_count} free or cooling and {pool_space.used} in use; the ring and the allocations show "
+        f"{owned}, {free}, {_size(allocated)}. This is a bug: {REPORT_BUG}"
     )
     return [Problem("accounts-wrong", detail)]
 

@@ -76,13 +76,13 @@ def prefix_of(pool: Pool) -> Prefix:
         raise ValueError(f"there is no kind {pool.kind}; use one of: {kinds}")
     if len(pool.ranges) != 1:
         raise ValueError(
-            f"a pool of a kind is one CIDR, and not {len(pool.ranges)} ranges; make several pools"
+            f"a pool with a kind must be one CIDR, not {len(pool.ranges)} ranges; create several pools"
         )
     (pool_range,) = pool.ranges
     prefix = Prefix(pool.name, PrefixKind(pool.kind), pool_range.family, pool_range.range)
     if prefix.is_address:
         raise ValueError(
-            f"{prefix.cidr} is one address, and a pool of a kind is a prefix; leave the kind out"
+            f"{prefix.cidr} is a single address, but a pool with a kind must be a prefix; omit the kind"
         )
     return prefix
 

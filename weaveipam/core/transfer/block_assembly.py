@@ -104,7 +104,7 @@ class Assembly:
             if response is None or response.reason is RefusalReason.NOT_READY:
                 self._search.unresponsive.append(owner)
             if self._target is not None:
-                why = "did not answer" if response is None else "refused"
+                why = "did not respond" if response is None else "refused"
                 return self._fail(self._target, f"{owner} {why}")
         return self.advance(now)
 

@@ -89,9 +89,9 @@ def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refu
     text = format_range(ring.family, request.range)
     owners = sorted({run.owner.name for run in local.rings[ring].within(request.range)})
     if owners == [request.owner]:
-        return Resolution(f"nothing of {text} is contested here; it is {request.owner}'s")
-    whose = f"it is {' and '.join(owners)}'s" if owners else "it is in no pool"
-    return Refusal(Reason.NOT_FOUND, f"nothing of {text} is contested: {whose}; see weaveipam conflicts")
+        return Resolution(f"no address of {text} is contested here; it belongs to {request.owner}")
+    whose = f"it belongs to {' and '.join(owners)}" if owners else "it is in no pool"
+    return Refusal(Reason.NOT_FOUND, f"no address of {text} is contested: {whose}; see weaveipam conflicts")
 
 
 def _is_migrating(foreign: ForeignRange) -> bool:

@@ -86,7 +86,9 @@ class Cordon:
         self._postponed = 0
         if cordoned:
             self.wake_at = now + self._local.settings.donor_timeout_s
-            detail = "this node may go soon, so the daemon gives its free addresses to nodes that stay"
+            detail = (
+                "this node may be removed soon, so the daemon transfers its free addresses to other nodes"
+            )
             return [Report.info("cordoned", detail=detail)]
         self.wake_at = math.inf
         members = (member for member in self._membership.alive() if member.peer in notified)

@@ -60,9 +60,9 @@ from weaveipam.core.transfer.leave_obstacles import (
 from weaveipam.core.transfer.leave_plan import plan
 
 WHY_LEAVING = (
-    "this daemon is leaving the cluster. Ask another daemon, or keep this one with weaveipam leave --cancel"
+    "this daemon is leaving the cluster. Use another daemon, or keep this one with weaveipam leave --cancel"
 )
-WHY_LEFT = "this daemon has left the cluster. Ask another daemon"
+WHY_LEFT = "this daemon has left the cluster. Use another daemon"
 NOTICES_MAX = 64
 """The most members to notify at a time, so that a large cluster does not respond all at the same moment."""
 
@@ -144,7 +144,7 @@ class Leaver:
         if self._donor.grants.includes_key(network, key):
             detail = f"key {key} is being transferred to {receiver.name}. Try again in a moment"
             return Refusal(Reason.NOT_READY, detail)
-        detail = f"key {key} was transferred to {receiver.name}. Ask that daemon"
+        detail = f"key {key} was transferred to {receiver.name}. Send the request there"
         return Refusal(Reason.NOT_OWNER, detail)
 
     def check_request(self, request: Allocate) -> Refusal | None:
@@ -167,7 +167,9 @@ class Leaver:
         self._attempt, self.leaving = self._attempt + 1, True
         self._accepts, self._done_since, self._wake_at = {}, math.inf, now
         steps: list[Step] = [Persist((Leaving(self._attempt),), (), Durability.HOST)]
-        detail = "this daemon leaves the cluster: it allocates nothing, and transfers its ranges"
+        detail = (
+            "this daemon is leaving the cluster: it has stopped allocating, and is transferring its ranges"
+        )
         steps.append(Report.info("leaving", detail=detail))
         node_allocations = [
             allocation
@@ -180,7 +182,7 @@ class Leaver:
     def stay(self, request_id: int) -> list[Step]:
         """Cancels the leave, unless the daemon has already left. Transferred ranges do not return."""
         if self.left:
-            detail = "this daemon has left already. Run weaveipam join to join again"
+            detail = "this daemon has already left. Run weaveipam join to join again"
             return [Reply(request_id, Refusal(Reason.CONFLICT, detail))]
         steps: list[Step] = []
         if self.leaving:
@@ -235,8 +237,8 @@ class Leaver:
         if why or self._members():
             return why
         return (
-            "no other member can be reached to take this daemon's ranges. Wait for one. To end the cluster, "
-            "stop this daemon and delete its data directory"
+            "no other member can be reached to take this daemon's ranges. Wait for one. To shut down the "
+            "cluster, stop this daemon and delete its data directory"
         )
 
     def _status_detail(self) -> str:
@@ -246,17 +248,17 @@ class Leaver:
         if not self.leaving:
             return self._obstacle_to_start()
         if not self._local.readiness.serving:
-            return "waits for a member to answer after the start"
-        return self._obstacle_to_finish() or "has transferred everything, and ends in a moment"
+            return "is waiting for a member to respond after its start"
+        return self._obstacle_to_finish() or "has transferred everything, and will exit shortly"
 
     def _obstacle_to_finish(self) -> str:
         """Returns why the leave is incomplete, or "" if everything is transferred and all members know."""
         if owned(self._local) and not self._receivers():
             if self._unconfirmed_members():
-                return "waits for members to confirm the leave"
+                return "is waiting for members to confirm the leave"
             return (
-                "no member accepts this daemon's ranges: all are unreachable, are cordoned, leave too, or"
-                " are back from a leave and have allocated nothing since"
+                "no member accepts this daemon's ranges: each one is unreachable, cordoned or leaving, or "
+                "has allocated nothing since it rejoined"
             )
         why = (
             explain_blocked_transfer(self._local)
@@ -268,14 +270,14 @@ class Leaver:
         if self._donor.grants:
             names = listed([name for name, _ in self._donor.grants.count_by_receiver()])
             advice = self._local.advise({grant.receiver for grant in self._donor.grants.records()})
-            return with_advice(f"waits until {names} confirm the transfers", advice)
+            return with_advice(f"is waiting for {names} to confirm the transfers", advice)
         if owned(self._local):
-            return "transfers its ranges"
+            return "is transferring its ranges"
         if self._must_stay:
-            return "waits for a decision of the members, or for their choice of who keeps the roster after it"
+            return "is waiting for the members to finish a decision, or to replace it as an elector"
         if self._unconfirmed_members():
-            return f"waits until {listed(self._unconfirmed_members())} confirm the leave"
-        return "" if self._members() else "waits until another member can be reached"
+            return f"is waiting for {listed(self._unconfirmed_members())} to confirm the leave"
+        return "" if self._members() else "is waiting for another member to become reachable"
 
     def _unconfirmed_members(self) -> list[str]:
         """Returns the names of the reachable members that have not acknowledged the notice."""
@@ -333,7 +335,7 @@ class Leaver:
         """Records that the leave is complete, and schedules the exit."""
         self.left = True
         self._wake_at, self._stop_at = now, now + self._local.settings.leave_pause_s
-        detail = "other members have all ranges of this daemon. It ends now"
+        detail = "this daemon has transferred all its ranges, and is exiting"
         return [FinishLeave(), Report.info("left", detail=detail)]
 
     def _members(self) -> list[Peer]:

@@ -65,7 +65,7 @@ def explain_blocked_transfer(local: LocalState) -> str:
     if why or transferable(local):
         return why
     ranges = describe_address_ranges(owned(local)[:SHOWN_MAX])
-    return f"{ranges} cannot be transferred yet: grants of other members for it have not arrived"
+    return f"{ranges} cannot be transferred yet: grants from other members have not arrived"
 
 
 def _format_allocations(allocations: Sequence[Allocation]) -> str:

@@ -78,7 +78,7 @@ def _why_not_joined(
     )
     if len(formation.agents) > len(formation.contacted):
         contacted = f"a few of {len(formation.agents)} daemons at a time"
-    text = f"waiting for a member of {which} to respond; asking {contacted}"
+    text = f"waiting for a member of {which} to respond; contacting {contacted}"
     return f"{text}. {_reset_advice(namespace)}" if is_late else text
 
 

@@ -133,6 +133,14 @@ class DriverProcess(Closable):
         if process.poll() is not None:
             raise DockerError(f"the driver has exited:\n{self.log.read_text()}")
 
+    def stop(self) -> int | None:
+        """Stops the driver with SIGTERM. Returns its exit status, or None if it was not running."""
+        process, self._process = self._process, None
+        if process is None or process.poll() is not None:
+            return None
+        process.send_signal(signal.SIGTERM)
+        return process.wait()
+
     def close(self) -> None:
         """Kills the driver with SIGKILL, if it is running."""
         if self._process is not None:

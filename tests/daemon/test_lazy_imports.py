@@ -44,5 +44,6 @@ def test_a_daemon_on_kubernetes_imports_only_what_it_uses() -> None:
     private = next(int(line.split()[1]) for line in memory.splitlines() if line.startswith("Anonymous:"))
 
     assert set() == set(UNUSED).intersection(modules.split())
-    assert private < PRIVATE_MIB_MAX * 1024
+    if "COVERAGE_PROCESS_CONFIG" not in environ:  # `make coverage` loads its own modules into the process
+        assert private < PRIVATE_MIB_MAX * 1024
     assert ran.stdout.endswith("/some/file\n")

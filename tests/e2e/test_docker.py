@@ -74,6 +74,7 @@ def build(lab: Lab, dockerd: str, program: Path, tmp_path_factory: pytest.TempPa
             cluster.start()
             hosts = [stack.enter_context(DockerHost(daemon)) for daemon in cluster.daemons.values()]
             for host in hosts:
+                stack.callback(host.driver.stop)  # `make coverage` does not count a process that is killed
                 host.dockerd = dockerd
                 host.boot()
                 host.driver.start()

@@ -78,6 +78,7 @@ def calls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Calls]:
     with lone_daemon(directory, *POOLS) as daemon, DriverProcess(daemon, directory) as driver:
         driver.start()
         yield Calls(daemon, driver)
+        assert driver.stop() == 0  # `make coverage` does not count a process that is killed
 
 
 @pytest.mark.essential("docker")

@@ -239,6 +239,40 @@ async def pauses(cluster: ClaimCluster) -> None:
     await cluster.delete(POOLS, "lan")
 
 
+async def unserved_claims(cluster: ClaimCluster) -> None:
+    """A claim without an address is reported as unserved, unless it is paused or belongs to another IPAM."""
+
+    async def unserved() -> list[str]:
+        await cluster.settle()
+        assert cluster.leader is not None
+        finders = [find for each in cluster.leader.manager.controllers.values() for find in each.unserved]
+        return [
+            item.name.partition("/")[2] for find in finders for item in find() if item.kind == CLAIMS.name
+        ]
+
+    await pool(cluster, "small", addresses=["10.1.0.5"])
+    await cluster.make(CLUSTERS, "prod", {"paused": False})
+    await claim(cluster, "a", "small")
+    await served(cluster, "a")
+    await claim(cluster, "b", "small", clusterName="prod")
+    await refused(cluster, "b", "PoolExhausted")
+    await cluster.make(
+        CLAIMS, "foreign", {"poolRef": {"apiGroup": "example.com", "kind": "Pool", "name": "p"}}
+    )
+    assert await unserved() == ["b"]
+
+    for kind, name in ((CLAIMS, "b"), (POOLS, "small")):
+        await cluster.change(kind, name, metadata={"annotations": {"cluster.x-k8s.io/paused": ""}})
+        assert await unserved() == []
+        await cluster.change(kind, name, metadata={"annotations": {"cluster.x-k8s.io/paused": None}})
+        assert await unserved() == ["b"]
+    await cluster.change(CLUSTERS, "prod", spec={"paused": True})
+    assert await unserved() == []
+    await cluster.delete(CLUSTERS, "prod")
+    await cluster.delete(CLAIMS, "b", "a", "foreign")
+    await cluster.delete(POOLS, "small")
+
+
 async def grace(cluster: ClaimCluster) -> None:
     """A released address is not reused immediately, unless the pool is being deleted."""
     await pool(cluster, "slow", addresses=["10.1.0.5"], addressReuseGracePeriodSeconds=600)
@@ -466,6 +500,7 @@ SCENES = (
     foreign_users,
     shared_addresses,
     pauses,
+    unserved_claims,
     grace,
     wrong_pools,
     blocks,

@@ -241,6 +241,8 @@ async def reserve(cluster: Cluster) -> None:
         RESERVATIONS, {"kind": "WeaveReservation", **new("far", addresses=["10.9.0.1"])}
     )
     await cluster.until_reason("far", "NoPool", RESERVATIONS)
+    await cluster.client.patch(RESERVATIONS, "far", {"spec": {"addresses": ["10.34.0.9-10.34.0.1"]}})
+    assert "ends before it starts" in await cluster.until_reason("far", "Invalid", RESERVATIONS)
     await cluster.client.delete(RESERVATIONS, "far")
     await cluster.client.patch(RESERVATIONS, "printers", {"spec": {"addresses": ["10.34.0.9", "10.9.0.1"]}})
     message = await cluster.until_reason("printers", "NoPool", RESERVATIONS)

@@ -11,14 +11,17 @@ from typing import Any
 
 import pytest
 
+from simulations.testbeds.installation import NAMESPACE
 from support.balancing import addresses_of
 from support.manager import managing
 from support.pledging import ADDRESSES, Lan, pledging
+from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
 from weaveipam.controller.services.fencing import FENCE
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import Client, ConflictError, ExistsError, NotFoundError
+from weaveipam.kube.client import CONFIG_MAPS, Client, ConflictError, ExistsError, NotFoundError
+from weaveipam.kube.service_ledger import NAME, PLEDGE, pledge_data, pledge_key
 from weaveipam.kube.service_status import SERVICES
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
@@ -99,6 +102,28 @@ async def test_a_partitioned_daemon_gives_no_service_address_to_another_client(
         await until_recorded(lan)
         assert "is in use" in other.allocate("vm", first)
         assert "" == other.allocate("vm", second)
+
+
+async def test_the_pledge_of_a_former_member_is_removed(any_kubeconfig: Path, tmp_path: Path) -> None:
+    """
+    The pledge of an unknown daemon is removed at the second resync, together with its range list.
+
+    At the first resync, the daemon could be a new member that the controller's daemon has not seen yet.
+    """
+    async with pledging(any_kubeconfig, "ab", tmp_path, "former") as lan:
+        cluster = lan.cluster
+        await cluster.settle()
+        of_members = (await lan.ledger()).data
+        of_former = pledge_data(pledge_key("gone", f"{1:016x}"), ["198.51.100.0/24"])
+        await cluster.client.patch(CONFIG_MAPS, NAME, {"data": of_former}, NAMESPACE)
+
+        await cluster.advance(RESYNC_S)
+        assert of_former.items() <= (await lan.ledger()).data.items()
+        await cluster.advance(RESYNC_S)
+        remaining = await lan.ledger()
+        assert of_former.keys().isdisjoint(remaining.data)
+        pledges = [key for key in of_members if key.startswith(PLEDGE)]
+        assert [bool(remaining.pledged_by(key)) for key in pledges] == [True, True]
 
 
 async def test_a_deposed_leader_cannot_write_an_address_that_its_successor_assigns(

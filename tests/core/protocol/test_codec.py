@@ -1043,3 +1043,19 @@ def test_a_missing_or_misplaced_limit_is_found(hint: Any) -> None:
     """A class with a missing or misplaced limit gets no codec, so the daemon does not start."""
     with pytest.raises(AssertionError, match=r"Wrong\.value: bytes need `Between`"):
         fields.codec_of(make_dataclass("Wrong", [("value", hint)]))
+
+
+@pytest.mark.parametrize(("count", "steps"), [(3, 0), (4, 2), (6, 2), (7, 3)])
+def test_encoding_in_advance_gives_the_same_encoding(count: int, steps: int) -> None:
+    """A long list is encoded in steps of three entries, with the same result as in a single step."""
+    kept = tuple(
+        Allocation(
+            f"vm-{n}", "default", (Assigned("pool", Family.V4, Range(n, n + 1), 24, None),), durable=True
+        )
+        for n in range(count)
+    )
+    command_codec = fields.codec_of(decisions.Command)
+    expected = command_codec.encode(decisions.Command((), (), (), kept=(*kept,)))
+
+    assert len([*fields.encode_in_advance(kept, 3)]) == steps
+    assert command_codec.encode(decisions.Command((), (), (), kept=kept)) == expected

@@ -18,15 +18,15 @@ def results_of(path: Path, taken: BenchmarkRun) -> Results[BenchmarkRun]:
 
 def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:
     """A comparison lists longer times and lower rates, worst first, and omits equal or better values."""
-    fast, slow = (results_of(tmp_path / f"{add_s}", run_of(add_s)) for add_s in (0.001, 0.003))
+    fast, slow = (results_of(tmp_path / f"{add_s}", run_of(add_s)) for add_s in (0.001, 0.004))
 
     changes = find_regressions(fast, slow)
 
     assert [(change.where, round(change.factor, 1)) for change in changes] == [
-        ("cni: One caller: ADD, 0", 3.0),
-        ("cni: One caller: ADDs, 0", 3.0),
+        ("cni: One caller: ADD, 0", 4.0),
+        ("cni: One caller: ADDs, 0", 4.0),
     ]
-    assert (changes[0].old, changes[0].new) == ("1 ms", "3 ms")
+    assert (changes[0].old, changes[0].new) == ("1 ms", "4 ms")
     assert find_regressions(slow, fast) == []
 
 

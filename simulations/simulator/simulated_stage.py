@@ -305,9 +305,11 @@ class SimulatedStage:
         self.observer.mark("disk", "a snapshot", [name])
         self._snapshots[name] = self.fault_state.snapshot(self.world.machines[name])
 
-    def roll_back(self, name: str, *, isolated: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False, apart: bool = False) -> None:
         self.observer.mark("disk", "restored from the snapshot", [name])
-        self.fault_state.roll_back(self.world.machines[name], self._snapshots[name], isolated=isolated)
+        self.fault_state.roll_back(
+            self.world.machines[name], self._snapshots[name], isolated=isolated or apart
+        )
 
     def clone(self, name: str) -> str:
         machine = self.world.machines[name]

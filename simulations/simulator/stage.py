@@ -24,6 +24,11 @@ class UnsupportedError(Exception):
     """
 
 
+# Custom scenarios may use these older names.
+UNOPENED = UNDECRYPTABLE_EVENTS
+CannotError = UnsupportedError
+
+
 class Stage(Protocol):
     """
     A running cluster, with operations that advance time, generate load and inject faults.
@@ -167,12 +172,12 @@ class Stage(Protocol):
         """Takes a snapshot of a host, including its disk and its pods."""
         ...
 
-    def roll_back(self, name: str, *, isolated: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False, apart: bool = False) -> None:
         """
         Restores a host's disk and pods from its snapshot, and starts its daemon.
 
         Set `isolated` if the host can reach no daemon that has newer records. The checkers then tolerate that
-        two daemons own the same address.
+        two daemons own the same address. `apart` is an older name for `isolated`.
         """
         ...
 

@@ -273,9 +273,9 @@ class Rehearsal:
         self._check_known([name])
         self._snapshots[name] = self._held.get(name, 0)
 
-    def roll_back(self, name: str, *, isolated: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False, apart: bool = False) -> None:
         """There must be a snapshot. `isolated` needs a cut network."""
-        assert self.troubled or not isolated
+        assert self.troubled or not (isolated or apart)
         self._held[name] = self._snapshots[name]
         self._up.add(name)
 

@@ -388,14 +388,14 @@ class HostStage:
         self._snapshot_pods[name] = self.clients.pods_of(host)
         self.journal.mark("disk", (name,), "snapshot")
 
-    def roll_back(self, name: str, *, isolated: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False, apart: bool = False) -> None:
         """Restores a host from its snapshot, and restarts its daemon."""
         self._take_down(
             (name,), "disk", "rolled back", partial(self.clients.roll_back, pods=self._snapshot_pods[name])
         )
         self._hosts[name].restore(self._snapshot_path(name))
         self._rolled_back = True
-        self.journal.record(partial(RecordsLost, machine=name, older=True, isolated=isolated))
+        self.journal.record(partial(RecordsLost, machine=name, older=True, isolated=isolated or apart))
         self._start((name,))
 
     def clone(self, name: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from simulations.simulator.facts import Fact, Observed
+from simulations.simulator.facts import Fact, Observed, RecordsLost
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.stage import UNDECRYPTABLE_EVENTS
 from simulations.simulator.views import is_ready, view_of
@@ -227,6 +227,17 @@ def test_a_host_goes_back_to_its_snapshot(stage: SimulatedStage) -> None:
 
     assert set(stage.clients.active) == before
     assert view_of(stage.world.machines["n1"], stage.world.rings).keys == before
+
+
+@pytest.mark.parametrize("keyword", ["isolated", "apart"])
+def test_a_rollback_can_be_isolated(stage: SimulatedStage, keyword: str) -> None:
+    """Under both of its names, the argument tells the checkers that the host is isolated."""
+    facts: list[Fact] = []
+    stage.snapshot("n1")
+    stage.world.emit = facts.append
+    stage.roll_back("n1", **{keyword: True})
+
+    assert [True] == [fact.isolated for fact in facts if isinstance(fact, RecordsLost)]
 
 
 def test_a_clone_runs_beside_the_original(stage: SimulatedStage) -> None:

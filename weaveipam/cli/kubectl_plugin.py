@@ -74,7 +74,7 @@ After one of these commands, the option is passed to weaveipam.
 """
 OPTIONS_WITH_VALUE = frozenset(
     {"-o", "--output", "--socket", "--bundle", "--host", "--token-file", "--ca-file"}
-    | {"--node", "--timeout", "--config", "--port", "--key"}
+    | {"--node", "--timeout", "--config", "--port", "--key", "--max-size"}
 )
 """Options of weaveipam whose value could be mistaken for a command, a local file or another option."""
 PROBE_TIMEOUT_S, PROBES_MAX = 5.0, 3

@@ -291,3 +291,17 @@ def test_a_file_beyond_the_limit_is_refused(place: Path) -> None:
     done = run(place, "backup", "restore", "/dev/zero")
 
     assert (1, True) == (done.returncode, "larger than the limit of 64 MiB" in done.stderr)
+
+
+def test_an_option_sets_the_size_limit(place: Path, tmp_path: Path) -> None:
+    """Every error about the size names `--max-size`, which works before and after the other arguments."""
+    file = tmp_path / "backup.json"
+    ask(place, "backup", file)
+    file.write_text(file.read_text() + " " * (64 << 20))
+
+    for words in (("restore", file), (file,)):
+        done = run(place, "backup", *words)
+        assert (1, True) == (done.returncode, "--max-size" in done.stderr)
+    ask(place, "backup", "restore", file, "--max-size", "9" * 30)
+    ask(place, "backup", "--max-size", "65", "restore", file)
+    ask(place, "backup", "--max-size", "65", file)

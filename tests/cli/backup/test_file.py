@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -62,3 +63,12 @@ def test_an_invalid_file_is_rejected(fields: dict[str, Any], why: str) -> None:
     """An invalid backup file is rejected with a message that names the field."""
     with pytest.raises(FormatError, match=why):
         decode_backup(json.dumps(json.loads(VERSION_1) | fields).encode())
+
+
+def test_a_backup_beyond_the_limit_is_not_encoded() -> None:
+    """The error gives the size that the limit must have, and the option that sets it."""
+    backup = replace(decode_backup(VERSION_1), release="x" * (1 << 20))
+
+    with pytest.raises(FormatError, match=r"would have 2 MiB, but the limit is 1 MiB.*--max-size"):
+        encode_backup(backup, 1)
+    assert backup == decode_backup(encode_backup(backup, 2), 2)

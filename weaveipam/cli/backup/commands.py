@@ -5,14 +5,17 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
+from itertools import islice
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, TypeVar, cast
 
 import click
+from click.core import ParameterSource
 
 from ring.address import format_range
 from weaveipam.cli.backup.collect import collect_backup
-from weaveipam.cli.backup.file import FILE_BYTES_MAX, Backup, decode_backup, encode_backup
+from weaveipam.cli.backup.file import MAX_SIZE_MIB, Backup, decode_backup, encode_backup
 from weaveipam.cli.backup.restore import Restoration, restore_backup
 from weaveipam.cli.common import (
     Failure,
@@ -34,6 +37,8 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 from weaveipam.integrations.migration.entries import FormatError
 from weaveipam.system import files
 
+T = TypeVar("T")
+
 STDOUT = "-"
 FILE_MODE = 0o600
 CONFLICT_COLUMNS = "kind name network? addresses? reason detail"
@@ -43,6 +48,14 @@ _from_replicas = click.option(
     "--from-replicas",
     is_flag=True,
     help="If members are unreachable, take their allocations from the replicas that the electors store.",
+)
+_max_size = click.option(
+    "--max-size",
+    metavar="MIB",
+    type=click.IntRange(min=1),
+    default=MAX_SIZE_MIB,
+    show_default=True,
+    help="The size limit of the backup, in MiB. A larger backup needs more memory.",
 )
 
 
@@ -59,15 +72,16 @@ class _BackupGroup(click.Group):
 @common("weaveipam backup ipam.json", "weaveipam backup > ipam.json", "weaveipam backup restore ipam.json")
 @click.group(cls=_BackupGroup, invoke_without_command=True, subcommand_metavar="[FILE | COMMAND [ARGS]...]")
 @_from_replicas
+@_max_size
 @click.pass_context
-def backup(context: click.Context, *, from_replicas: bool) -> None:
+def backup(context: click.Context, *, from_replicas: bool, max_size: int) -> None:
     """
     Back up the cluster's pools and durable allocations, or restore them.
 
     `weaveipam backup FILE` is short for `weaveipam backup create FILE`.
     """
     if context.invoked_subcommand is None:
-        context.invoke(create, file=STDOUT, from_replicas=from_replicas)
+        context.invoke(create, file=STDOUT, from_replicas=from_replicas, max_size=max_size)
 
 
 @common(
@@ -78,7 +92,8 @@ def backup(context: click.Context, *, from_replicas: bool) -> None:
 @backup.command()
 @click.argument("file", metavar="[FILE]", default=STDOUT, callback=require_nonempty)
 @_from_replicas
-def create(*, file: str, from_replicas: bool) -> None:
+@_max_size
+def create(*, file: str, from_replicas: bool, max_size: int) -> None:
     """
     Write a backup of the whole cluster to FILE, or to standard output.
 
@@ -88,11 +103,13 @@ def create(*, file: str, from_replicas: bool) -> None:
     """
     if file == "/dev/stdout":  # otherwise the summary would follow the backup in the same stream
         file = STDOUT
-    group = click.get_current_context().parent
-    from_replicas |= bool(group and group.params.get("from_replicas"))  # the option can precede FILE
+    from_replicas, max_size = (
+        _own_or_group("from_replicas", from_replicas),
+        _own_or_group("max_size", max_size),
+    )
     require_daemon()
     cluster_id = ready_status()["cluster_id"]
-    _protect_other_cluster(file, cluster_id)
+    _protect_other_cluster(file, cluster_id, max_size)
     contents = collect_backup(cluster_id, from_replicas=from_replicas)
     if contents.from_replicas:
         note(f"no response from {listed(contents.from_replicas)}, so the backup has the electors' replicas")
@@ -102,7 +119,7 @@ def create(*, file: str, from_replicas: bool) -> None:
         "allocations": len(contents.allocations),
     }
     try:
-        _write(file, contents)
+        _write(file, contents, max_size)
     except OSError as error:
         target = "standard output" if file == STDOUT else file
         raise Failure(f"cannot write the backup to {target}: {error.strerror}") from None
@@ -129,9 +146,16 @@ def create(*, file: str, from_replicas: bool) -> None:
     "--replace-pools", is_flag=True, help="Overwrite the settings of existing pools with those in the backup."
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, and change nothing.")
+@_max_size
 @consensus_timeout_option
 def restore(
-    *, file: IO[bytes], nodes: tuple[str, ...], replace_pools: bool, dry_run: bool, timeout: float
+    *,
+    file: IO[bytes],
+    nodes: tuple[str, ...],
+    replace_pools: bool,
+    dry_run: bool,
+    max_size: int,
+    timeout: float,
 ) -> None:
     """
     Restore a backup into a new or existing cluster.
@@ -141,7 +165,7 @@ def restore(
     are restored, so you can repeat the command after an interruption. Conflicts are listed, and the exit
     status is then 1. FILE can be - for standard input.
     """
-    contents = _read(file)
+    contents = _read(file, _own_or_group("max_size", max_size))
     backup_nodes = {record.node for record in contents.allocations}
     for node in sorted(set(nodes) - backup_nodes):
         others = listed(sorted(backup_nodes)) or "none"
@@ -152,9 +176,17 @@ def restore(
     _show(contents, restoration, dry_run=dry_run)
 
 
-def _write(file: str, contents: Backup) -> None:
+def _own_or_group(option: str, value: T) -> T:
+    """Returns the value of an option that can also precede FILE or the subcommand, where `backup` gets it."""
+    context = click.get_current_context()
+    if context.parent is None or context.get_parameter_source(option) is ParameterSource.COMMANDLINE:
+        return value
+    return cast("T", context.parent.params.get(option, value))
+
+
+def _write(file: str, contents: Backup, max_size_mib: int) -> None:
     with failing_on(FormatError):
-        content = encode_backup(contents)
+        content = encode_backup(contents, max_size_mib)
     if file == STDOUT:
         sys.stdout.buffer.write(content)
         sys.stdout.buffer.flush()
@@ -166,7 +198,7 @@ def _write(file: str, contents: Backup) -> None:
     files.replace(path.resolve(), content, FILE_MODE)
 
 
-def _protect_other_cluster(file: str, cluster_id: str) -> None:
+def _protect_other_cluster(file: str, cluster_id: str, max_size_mib: int) -> None:
     """
     Raises `Failure` if `file` already contains the backup of another cluster.
 
@@ -177,8 +209,11 @@ def _protect_other_cluster(file: str, cluster_id: str) -> None:
     try:
         if file == STDOUT or not path.is_file():
             return
-        if path.stat().st_size > FILE_BYTES_MAX:
-            raise Failure(f"{path} is too large to be checked, so it was not overwritten. Move or delete it")
+        if path.stat().st_size > max_size_mib << 20:
+            raise Failure(
+                f"{path} is too large to be checked, so it was not overwritten",
+                "raise the limit with --max-size, or move or delete the file",
+            )
         earlier = decode_json(path.read_bytes())
     except FormatError:
         return
@@ -192,9 +227,11 @@ def _protect_other_cluster(file: str, cluster_id: str) -> None:
         )
 
 
-def _read(file: IO[bytes]) -> Backup:
+def _read(file: IO[bytes], max_size_mib: int) -> Backup:
+    # Read one MiB at a time, because a single `read` would allocate the whole limit in advance.
+    pieces = islice(iter(partial(file.read, 1 << 20), b""), min(max_size_mib + 1, sys.maxsize))
     try:
-        return decode_backup(file.read(FILE_BYTES_MAX + 1))
+        return decode_backup(b"".join(pieces), max_size_mib)
     except OSError as error:
         raise Failure(f"cannot read {file.name}: {error.strerror}") from None
     except FormatError as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -16,8 +17,8 @@ from weaveipam.integrations.migration.allocation_records import (
 )
 from weaveipam.integrations.migration.entries import FormatError
 
-FILE_BYTES_MAX = 64 << 20
-"""The size limit of a backup, which is about 400,000 allocations. A restore keeps all of them in memory."""
+MAX_SIZE_MIB = 64
+"""The default size limit of a backup: about 400,000 allocations. A restore keeps all of them in memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +44,7 @@ class Backup:
     """
 
 
-def encode_backup(backup: Backup) -> bytes:
+def encode_backup(backup: Backup, max_size_mib: int = MAX_SIZE_MIB) -> bytes:
     """Encodes a backup as ASCII, which survives any terminal. Raises `FormatError` if it is too large."""
     fields = {
         "format": json.dumps(FORMAT),
@@ -58,15 +59,15 @@ def encode_backup(backup: Backup) -> bytes:
     }
     body = ",\n".join(f'  "{name}": {text}' for name, text in fields.items())
     content = f"{{\n{body}\n}}\n".encode("ascii")
-    if len(content) > FILE_BYTES_MAX:
+    if len(content) > max_size_mib << 20:
         raise FormatError(
-            f"the backup would have {len(content) >> 20} MiB, but the limit is {FILE_BYTES_MAX >> 20} MiB. "
-            "Release unused allocations, or shorten their labels"
+            f"the backup would have {math.ceil(len(content) / (1 << 20))} MiB, but the limit is "
+            f"{max_size_mib} MiB. Raise the limit with --max-size, or release unused allocations"
         )
     return content
 
 
-def decode_backup(content: bytes) -> Backup:
+def decode_backup(content: bytes, max_size_mib: int = MAX_SIZE_MIB) -> Backup:
     """
     Decodes and validates a backup file.
 
@@ -75,10 +76,10 @@ def decode_backup(content: bytes) -> Backup:
     Raises:
         FormatError: the file is truncated, malformed or too large, or has an unsupported version.
     """
-    if len(content) > FILE_BYTES_MAX:
+    if len(content) > max_size_mib << 20:
         raise FormatError(
-            f"the file is larger than the limit of {FILE_BYTES_MAX >> 20} MiB. If it is a backup, split its "
-            "allocations into several files"
+            f"the file is larger than the limit of {max_size_mib} MiB. If it is a backup, raise the limit "
+            "with --max-size"
         )
     if not content.strip():
         raise FormatError("the file is empty")

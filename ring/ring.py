@@ -225,6 +225,12 @@ class Ring:
         index = bisect_left(self._firsts, chunk.starts[0])
         return index < len(self.chunks) and self.chunks[index] is chunk
 
+    def runs_not_in(self, other: Ring) -> list[Run]:
+        """The runs that another ring lacks, in order. Chunks that the two rings share are skipped."""
+        mine, theirs = set(self.chunks), set(other.chunks)
+        runs = set().union(*(chunk.runs for chunk in mine - theirs))
+        return sorted(runs.difference(*(chunk.runs for chunk in theirs - mine)))
+
     def within(self, addresses: Range) -> Iterator[Run]:
         """The runs in a range, without gaps. The first and last are clipped to the range."""
         start, stop = addresses.start, addresses.stop

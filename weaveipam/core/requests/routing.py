@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TypeAlias
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from operator import is_
+from typing import NamedTuple, TypeAlias
 
-from ring.address import Family, Range, meeting, union
+from ring.address import Family, Range, meeting, subtract, union
+from ring.ring import Ring
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests.routing import ALL, GetRouting, MemberAddresses, RoutingView
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Loan, Pool, RingId
@@ -19,19 +23,38 @@ CACHED_MAX = 4
 
 _RINGS = tuple(RingId(DEFAULT_NETWORK, family) for family in Family)
 
+_Ranges: TypeAlias = Sequence[tuple[Family, Range]]
 _RangesByMember: TypeAlias = dict[str, list[tuple[Family, Range]]]
 """Address ranges with their family, by member name."""
+_PoolRanges: TypeAlias = Mapping[RingId, Sequence[Range]]
+"""The addresses of the routed pools in each ring, sorted and disjoint."""
+
+
+class _Cached(NamedTuple):
+    """A response, together with the state from which it was computed."""
+
+    view: RoutingView
+    revision: object
+    pool_ranges: _PoolRanges
+    rings: Sequence[Ring]
+    lent: _RangesByMember
+    host_changes: int
 
 
 class Routing:
-    """The handler for `GetRouting` requests. It returns a cached response for as long as nothing changes."""
+    """
+    The handler for `GetRouting` requests.
+
+    It returns a cached response for as long as nothing changes. After a change, it rebuilds only the entries
+    of the members that are affected.
+    """
 
     def __init__(self, name: str, host_of: Callable[[str], str | None]) -> None:
         self._name = name
         self._host_of = host_of
         """Returns the host in a member's endpoint, given the member's name, or None if it is unknown."""
-        self._cache: dict[GetRouting, tuple[object, RoutingView]] = {}
-        """The last response to each query, together with the state from which it was computed."""
+        self._cache: dict[GetRouting, tuple[object, _Cached]] = {}
+        """The last response to each query, after the inputs that are compared by value."""
 
     def respond(
         self,
@@ -54,44 +77,113 @@ class Routing:
             host_changes: A counter that changes whenever a member's host may have changed.
             known: Whether this node knows the owners yet.
         """
-        rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
+        rings = [local.rings[ring] for ring in _RINGS]
         # Comparing this tuple is cheap, because unchanged parts are identical objects.
-        inputs = (state, host_changes, known, local.pools.revision, *rings, *loans, borrowed)
-        cached_inputs, view = self._cache.get(query, (None, None))
-        if view is not None and inputs == cached_inputs:
-            return view
-        unknown = RoutingView(self._name, state, False, (), (), ())
-        fresh = self._build_view(query, local, borrowed, state) if known else unknown
-        if view is None and len(self._cache) >= CACHED_MAX:
+        inputs = (state, host_changes, known, local.pools.revision, *map(local.loans.of, _RINGS), borrowed)
+        cached_inputs, cached = self._cache.get(query, (None, None))
+        if cached is not None and inputs == cached_inputs and all(map(is_, rings, cached.rings)):
+            return cached.view
+        view = RoutingView(self._name, state, known, (), (), ())
+        fresh = _Cached(view, local.pools.revision, {}, rings, {}, host_changes)
+        if known:
+            fresh = self._fill(fresh, cached, query, local, borrowed)
+        if cached is None and len(self._cache) >= CACHED_MAX:
             self._cache.clear()
-        # If the response is unchanged, keep returning the same object.
-        view = view if view == fresh else fresh
-        self._cache[query] = inputs, view
-        return view
+        if cached is not None and cached.view == fresh.view:  # keep returning the same object
+            fresh = fresh._replace(view=cached.view)
+        self._cache[query] = inputs, fresh
+        return fresh.view
 
-    def _build_view(
-        self, query: GetRouting, local: LocalState, borrowed: Sequence[Loan], state: str
-    ) -> RoutingView:
-        pools, unrouted = _select_pools(query, tuple(local.pools))
-        owned: _RangesByMember = {self._name: []}
-        # The addresses that each member uses although another member owns them.
+    def _fill(
+        self,
+        empty: _Cached,
+        cached: _Cached | None,
+        query: GetRouting,
+        local: LocalState,
+        borrowed: Sequence[Loan],
+    ) -> _Cached:
+        """Adds the pools and members to `empty`, and reuses the parts of `cached` that are still valid."""
+        if cached is not None and cached.view.known and cached.revision == empty.revision:
+            view, pool_ranges = replace(cached.view, state=empty.view.state), cached.pool_ranges
+        else:
+            pools, unrouted = _select_pools(query, tuple(local.pools))
+            missing = tuple(name for name, _ in unrouted if name not in local.pools)
+            view = replace(empty.view, pools=pools, unrouted=unrouted, missing=missing)
+            pool_ranges = {
+                ring: union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))
+                for ring in _RINGS
+            }
+        fresh = empty._replace(pool_ranges=pool_ranges, lent=self._lent(local, borrowed, pool_ranges))
+        if cached is not None and cached.pool_ranges == pool_ranges:
+            members = self._update_members(cached, fresh)
+        else:
+            members = self._all_members(local, fresh)
+        return fresh._replace(view=replace(view, members=members))
+
+    def _lent(self, local: LocalState, borrowed: Sequence[Loan], pool_ranges: _PoolRanges) -> _RangesByMember:
+        """Returns the addresses that each member uses although another member owns them."""
         lent: _RangesByMember = {}
-        for ring in _RINGS:
-            pool_ranges = union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))
-            _collect_owners(local, ring, pool_ranges, owned)
+        for ring, ranges in pool_ranges.items():
             for lent_out in local.loans.of(ring):
-                for piece in meeting(pool_ranges, lent_out.loan.range):
+                for piece in meeting(ranges, lent_out.loan.range):
                     lent.setdefault(lent_out.holder.name, []).append((ring.family, piece))
             for addresses in union(loan.range for loan in borrowed if loan.ring == ring):
                 lent.setdefault(self._name, []).extend(
-                    (ring.family, piece) for piece in meeting(pool_ranges, addresses)
+                    (ring.family, piece) for piece in meeting(ranges, addresses)
                 )
-        members = tuple(
-            MemberAddresses(name, self._host_of(name), tuple(owned.get(name, ())), tuple(lent.get(name, ())))
-            for name in sorted({**owned, **lent})
+        return lent
+
+    def _all_members(self, local: LocalState, fresh: _Cached) -> tuple[MemberAddresses, ...]:
+        owned: _RangesByMember = {self._name: []}
+        for ring, ranges in fresh.pool_ranges.items():
+            _collect_owners(local, ring, ranges, owned)
+        return tuple(
+            self._entry(name, owned.get(name, ()), fresh) for name in sorted({**owned, **fresh.lent})
         )
-        missing = tuple(name for name, _ in unrouted if name not in local.pools)
-        return RoutingView(self._name, state, True, pools, unrouted, members, missing=missing)
+
+    def _update_members(self, cached: _Cached, fresh: _Cached) -> tuple[MemberAddresses, ...]:
+        """Returns the same as `_all_members`, but keeps the objects of the entries that have not changed."""
+        lost = _owned_only_in(cached.rings, fresh.rings, fresh.pool_ranges)
+        gained = _owned_only_in(fresh.rings, cached.rings, fresh.pool_ranges)
+        members = list(cached.view.members)
+        names = {**lost, **gained, **cached.lent, **fresh.lent}
+        if cached.host_changes != fresh.host_changes:
+            names |= {member.name: [] for member in members if member.host != self._host_of(member.name)}
+        for name in names:
+            index = bisect_left(members, name, key=lambda member: member.name)
+            old = [member for member in members[index : index + 1] if member.name == name]
+            owned = _updated(old[0].owned if old else (), lost.get(name, ()), gained.get(name, ()))
+            is_listed = owned or name in fresh.lent or name == self._name
+            new = [self._entry(name, owned, fresh)] if is_listed else []
+            if new != old:
+                members[index : index + len(old)] = new
+        return tuple(members)
+
+    def _entry(self, name: str, owned: _Ranges, fresh: _Cached) -> MemberAddresses:
+        return MemberAddresses(name, self._host_of(name), tuple(owned), tuple(fresh.lent.get(name, ())))
+
+
+def _owned_only_in(
+    rings: Sequence[Ring], others: Sequence[Ring], pool_ranges: _PoolRanges
+) -> _RangesByMember:
+    """Returns the pools' addresses in the runs that `rings` have and `others` lack, by owner."""
+    owned: _RangesByMember = {}
+    for ring_id, ring, other in zip(_RINGS, rings, others, strict=True):
+        for run in ring.runs_not_in(other):
+            for piece in meeting(pool_ranges[ring_id], run.range):
+                owned.setdefault(run.owner.name, []).append((ring_id.family, piece))
+    return owned
+
+
+def _updated(owned: _Ranges, lost: _Ranges, gained: _Ranges) -> _Ranges:
+    """Returns `owned` without `lost` and with `gained`, sorted, with adjacent ranges merged."""
+    result: list[tuple[Family, Range]] = []
+    for family in Family:
+        before, minus, plus = (
+            [part for kind, part in each if kind is family] for each in (owned, lost, gained)
+        )
+        result += [(family, part) for part in union([*subtract(before, minus), *plus])]
+    return result
 
 
 def _select_pools(

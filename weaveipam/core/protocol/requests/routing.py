@@ -43,7 +43,8 @@ class RoutingView:
     """
     The response to `GetRouting`: a consistent snapshot of who has which addresses.
 
-    The node returns the same object for as long as nothing changes.
+    The node returns the same object for as long as nothing changes. Unless the pools change, successive
+    views also share the objects of their unchanged `members`.
     """
 
     name: str

@@ -44,6 +44,11 @@ class RoutesClient(Client):
         target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
         return cast("responses.RoutingView", self._transport.ask("GET", target, waits_s=wait_s))
 
+    def route_changes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingChanges:
+        """Returns how the routing view has changed since the response whose `last` was `after`."""
+        target = target_of("routes", "changes", pools=pools, after=after, wait_s=wait_s if after else None)
+        return cast("responses.RoutingChanges", self._transport.ask("GET", target, waits_s=wait_s))
+
     def announcements(self, after: str | None, wait_s: float) -> responses.Announcements:
         """Returns which node announces each Service address. `after` and `wait_s` work as in `routes`."""
         target = target_of("announcements", after=after, wait_s=wait_s)

@@ -114,6 +114,34 @@ async def test_a_request_with_the_present_version_waits(
     assert version != told["version"]
 
 
+async def test_changes_list_only_the_members_that_differ(
+    daemon: Daemon, client: aiohttp.ClientSession
+) -> None:
+    """A known position yields the changed members. Any other position or change yields the whole view."""
+
+    async def changes(after: str = "unknown", wait: str = LONG) -> Any:
+        async with (
+            asyncio.timeout(PROMPT_S),
+            client.get(f"/v1/routes/changes?{wait}&after={after}") as response,
+        ):
+            return await response.json()
+
+    first = await changes()
+    assert first == {"last": first["last"], "view": await ask(client), "removed": [], "added": []}
+    assert {**first, "view": None} == await changes(first["last"], "wait=0")
+
+    waiting = asyncio.ensure_future(changes(first["last"]))
+    daemon.response = replace(ANSWER, members=(*ANSWER.members, MemberAddresses("b", None, (), ())))
+    joined, entry = await waiting, {"name": "b", "host": None, "owned": [], "lent": []}
+    assert (None, [], [entry]) == (joined["view"], joined["removed"], joined["added"])
+    assert joined == await changes(first["last"]), "a lost response can be requested again"
+
+    daemon.response = ANSWER
+    assert [entry] == (await changes(joined["last"]))["removed"]
+    daemon.response = replace(ANSWER, state="leaving")
+    assert await ask(client) == (await changes(joined["last"]))["view"]
+
+
 async def test_an_idle_node_gets_no_requests(daemon: Daemon, client: aiohttp.ClientSession) -> None:
     """The long poll queries the node again only after the node has had an input."""
     version = (await ask(client))["version"]

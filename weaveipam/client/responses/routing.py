@@ -78,6 +78,19 @@ class RoutingView(TypedDict):
     """Always empty. Version 0.2.0 listed the members that ran 0.1.0 here."""
 
 
+class RoutingChanges(TypedDict):
+    """How the routing view has changed since an earlier response."""
+
+    last: str
+    """The value to pass as `after` in the next request."""
+    view: RoutingView | None
+    """The whole view, if `after` is missing or no longer known, or if more than `members` has changed."""
+    removed: list[MemberAddresses]
+    """The entries of `members` that are gone or were replaced. Empty unless `view` is null."""
+    added: list[MemberAddresses]
+    """The entries of `members` that are new or replace a removed one. Empty unless `view` is null."""
+
+
 class WatchedLink(TypedDict):
     """An interface of another node or of a gateway, which this node probes."""
 

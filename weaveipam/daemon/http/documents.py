@@ -277,7 +277,7 @@ def _routing_view(view: RoutingView) -> responses.RoutingView:
         "state": view.state,
         "known": view.known,
         "unrouted": dict(view.unrouted),
-        "members": [*map(_member_addresses, view.members)],
+        "members": [*map(member_addresses_document, view.members)],
         "older": list(view.older),
         "missing": list(view.missing),
         "ready": view.state == "ready",
@@ -285,7 +285,8 @@ def _routing_view(view: RoutingView) -> responses.RoutingView:
     }
 
 
-def _member_addresses(member: MemberAddresses) -> responses.MemberAddresses:
+def member_addresses_document(member: MemberAddresses) -> responses.MemberAddresses:
+    """Converts an entry of a routing view to JSON."""
     owned, lent = ([format_range(*part) for part in ranges] for ranges in (member.owned, member.lent))
     return {"name": member.name, "host": member.host, "owned": owned, "lent": lent}
 

@@ -383,6 +383,12 @@ _ROUTING = {
         "Show which member owns which addresses, for programs that manage routes.",
         {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_CHANGE, "pools": parameters.POOL_NAMES},
     ),
+    "follow_routes": Operation(
+        "GET /v1/routes/changes",
+        responses.RoutingChanges,
+        "Show how the response of `/v1/routes` has changed, so that a large cluster is not listed each time.",
+        {"after": parameters.POSITION, "wait": parameters.WAIT_FOR_CHANGE, "pools": parameters.POOL_NAMES},
+    ),
     "get_announcements": Operation(
         "GET /v1/announcements",
         responses.Announcements,

@@ -21,6 +21,7 @@ READ_OPERATIONS = frozenset(
         "check_cluster",
         "follow_allocations",
         "follow_pools",
+        "follow_routes",
         "get_announcements",
         "get_configuration",
         "get_decisions",

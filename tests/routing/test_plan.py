@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from random import Random
@@ -14,7 +14,7 @@ from ring.address import Family, Range, blocks, parse_cidr
 from ring.changes import divide
 from ring.ring import Peer
 from weaveipam.routing.model import Address, MemberRange, NodeRoute, RoutedPool, View
-from weaveipam.routing.plan import changes, plan_routes
+from weaveipam.routing.plan import Plan, changes
 from weaveipam.routing.prefixes import prefix_of, range_of
 
 FIRST = {Family.V4: int(IPv4Address("10.0.0.0")), Family.V6: int(IPv6Address("fd00::"))}
@@ -34,6 +34,11 @@ NODES = {
 
 Table: TypeAlias = dict[tuple[Family, int, int], Address | None]
 """The nodes by family, first address counted from `FIRST`, and size of the prefix."""
+
+
+def plan_routes(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRoute]:
+    """The routes of a new plan."""
+    return frozenset(Plan(view, before))
 
 
 def _table(routes: Iterable[NodeRoute]) -> Table:
@@ -147,15 +152,6 @@ def test_no_address_has_a_third_node_while_routes_change(seed: int) -> None:
                 assert table.pop(_key(change.route)) == change.route.node
             assert all(_found(table, *place) in nodes for place, nodes in allowed.items())
         assert table == after
-
-
-@pytest.mark.parametrize("seed", range(10))
-def test_a_daemon_that_does_not_know_changes_nothing(seed: int) -> None:
-    """If the daemon does not know the owners, all routes stay."""
-    for there, view in _pairs(seed):
-        unaware = replace(view, known=False, pools=(), owned=(), lent=())
-        assert there == plan_routes(unaware, there)
-        assert not changes(there, there)
 
 
 def _shared(pool: str, count: int, *, owned: bool = True) -> View:

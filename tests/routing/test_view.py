@@ -57,7 +57,7 @@ def test_an_answer_is_read(document: Any) -> None:
 
 def test_hosts_that_are_names_have_to_be_resolved(document: Any) -> None:
     """The caller resolves names. Names without an address stay unknown."""
-    assert {"b.example"} == names(document)
+    assert {"b.example"} == names(document["members"])
     assert ip_address("192.0.2.7") == read(document, {"b.example": ip_address("192.0.2.7")}).nodes["b"]
     assert read(document, {"b.example": None}).nodes["b"] is None
 

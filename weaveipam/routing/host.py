@@ -14,9 +14,9 @@ the pods of every other node, either directly or through the tunnel. This module
 from __future__ import annotations
 
 import errno
-import gc
 import socket
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Network
 from typing import NamedTuple
@@ -28,9 +28,9 @@ from weaveipam.core.protocol.requests.routing import ALL
 from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.forwarding import enable_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
-from weaveipam.routing.model import Address, NodeRoute, Prefix, RoutedPool, View
+from weaveipam.routing.model import Address, MemberRange, NodeRoute, Prefix, RoutedPool, View
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.plan import plan_routes
+from weaveipam.routing.plan import Plan
 from weaveipam.routing.prefixes import prefix_of
 from weaveipam.routing.route_table import MAIN_TABLE, Hop, KernelRoute, RouteMark, RouteTable, marked_tables
 from weaveipam.routing.tunnel import (
@@ -71,6 +71,20 @@ class ReconcileResult(NamedTuple):
     """This node's address, or None if it is not known."""
 
 
+class _Applied(NamedTuple):
+    """What a successful reconciliation has found and decided, which `Host.follow` builds on."""
+
+    pools: tuple[RoutedPool, ...]
+    """All pools of the daemon's view, including those that cannot be routed."""
+    versions: Collection[int]
+    """The IP versions by which nodes were judged to be far."""
+    hops: NextHops
+    other_nodes: frozenset[Address]
+    far_nodes: frozenset[Address]
+    uplinks: Collection[int]
+    result: ReconcileResult
+
+
 class Host:
     """The routes and the tunnel that this process manages in the host's kernel."""
 
@@ -88,8 +102,9 @@ class Host:
         """The MTU of the underlay. It keeps its last value while the node has no address."""
         self._leftovers_removed = False
         """Whether our leftover routes in other routing tables have been removed."""
-        self._cached_plan: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
-        """The view and the kernel routes from which the last plan was computed, followed by that plan."""
+        self._plan: Plan | None = None
+        self._applied: _Applied | None = None
+        """None unless the kernel has accepted all routes of `_plan`."""
         self.services: Collection[Prefix] = ()
         """The prefixes of this node's `remote` (BGP) Service addresses, for `reconcile` to export."""
         self.devices: frozenset[int] = frozenset()
@@ -112,24 +127,29 @@ class Host:
         Raises:
             OSError: a netlink request fails or times out, or the kernel rejects a change to the tunnel.
         """
+        self._applied = None
         own_address = self._config.node_address or view.nodes.get(view.name)
         if not self._config.pod_network:
             self._export(replace(view, owned=()), why)
             return ReconcileResult((), {}, {}, _DEFAULT_MTU, 0, Pods(), own_address)
         tunnel = find_device(self._netlink)
         underlay = read_underlay(self._netlink, own_address, tunnel)
+        all_pools = view.pools
         optional = {pool.name for pool in view.pools if self._may_lack_routes(pool)}
         view, overlaps = self._filter_routable(view, underlay)
         secondary_networks = optional.intersection(view.unrouted)
         hops = NextHops(self._config.mode, underlay, own_address, sources)
-        other_nodes = {node for name, node in view.nodes.items() if node is not None and name != view.name}
+        other_nodes = _other_nodes(view)
         uplinks = self._find_uplinks(underlay, own_address, other_nodes, tunnel)
-        far_nodes = hops.far(other_nodes, {prefix.version for pool in view.pools for prefix in pool.prefixes})
+        versions = {prefix.version for pool in view.pools for prefix in pool.prefixes}
+        far_nodes = hops.far(other_nodes, versions)
         mtu = self._pod_mtu(own_address)
-        # Routes to members whose address is unknown are kept, and they may need the tunnel.
-        needs_tunnel = bool(far_nodes) or (tunnel > 0 and None in view.nodes.values())
         tunnel_error = ""
-        if needs_tunnel and own_address is not None and self._config.mode != "direct":
+        if (
+            _needs_tunnel(view, far_nodes, tunnel)
+            and own_address is not None
+            and self._config.mode != "direct"
+        ):
             try:
                 hops.tunnel = self._ensure_tunnel(view, own_address, mtu)
             except OSError as error:
@@ -154,7 +174,66 @@ class Host:
         )
         pods = _pod_criteria(prefixes, {own_address, *other_nodes}, uplinks)
         source_pools = self._needed_sources(view, far_nodes, hops)
-        return ReconcileResult(prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address)
+        result = ReconcileResult(prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address)
+        if not refused:
+            self._applied = _Applied(all_pools, versions, hops, other_nodes, far_nodes, uplinks, result)
+        return result
+
+    def follow(self, view: View, changed: Collection[MemberRange], why: str) -> bool:
+        """
+        Applies a change of the members or their ranges, without reading the kernel's tables.
+
+        The result of the last `reconcile` stays valid. The tunnel's entries for nodes that are gone remain
+        until the next one.
+
+        Args:
+            view: The new view, which differs from the previous one only in `nodes`, `owned` and `lent`.
+            changed: The ranges that only one of the two views has, and those whose member has a new address.
+            why: The reason for this change, for the log.
+
+        Returns:
+            False if the change needs `reconcile`, because it affects more than routes and tunnel peers, or
+            because the kernel has rejected something.
+        """
+        applied, plan, self._applied = self._applied, self._plan, None
+        if applied is None or plan is None:
+            return False
+        view = replace(view, pools=plan.view.pools, unrouted=plan.view.unrouted)
+        with suppress(OSError):  # `reconcile` tries again, and reports the error
+            if view.nodes is not plan.view.nodes:
+                applied = self._follow_nodes(applied, plan.view, view)
+            if applied is None:
+                return False
+            lost, gained = plan.update(view, changed)
+            hop = applied.hops.hop
+            present = [KernelRoute(route.prefix, self._config.metric, hop(route)) for route in lost]
+            if self._table.reconcile(present, gained, hop, why, len(plan)):
+                return False
+            if any(piece.member == view.name for piece in changed):
+                self._export(view, why)
+            self._applied = applied
+        return self._applied is not None
+
+    def _follow_nodes(self, applied: _Applied, before: View, view: View) -> _Applied | None:
+        """Adds the tunnel peers for new nodes. Returns None if the changed nodes need more than that."""
+        hops, other_nodes = applied.hops, _other_nodes(view)
+        changed = other_nodes ^ applied.other_nodes
+        changed_far = hops.far(changed, applied.versions)
+        far_nodes = applied.far_nodes ^ changed_far
+        if (
+            view.nodes.get(view.name) != before.nodes.get(view.name)
+            or any(node in prefix for pool in applied.pools for prefix in pool.prefixes for node in changed)
+            or _needs_tunnel(view, far_nodes, hops.tunnel)
+            != _needs_tunnel(before, applied.far_nodes, hops.tunnel)
+            or not all(hops.reaches(node, node.version) for node in changed_far)
+            or self._needed_sources(view, far_nodes, hops) != applied.result.sources
+            or self._find_uplinks(hops.underlay, hops.own, other_nodes, hops.tunnel) != applied.uplinks
+            or self._pod_mtu(hops.own) != applied.result.mtu
+        ):
+            return None
+        if hops.peers is not None:
+            hops.peers.reconcile(changed_far & far_nodes, keep_others=True)
+        return applied._replace(other_nodes=other_nodes, far_nodes=far_nodes)
 
     def _sync_routes(self, view: View, hops: NextHops, far_nodes: frozenset[Address], why: str) -> int:
         """Updates the routes and the tunnel's peers and addresses. Returns the number of rejected routes."""
@@ -170,7 +249,11 @@ class Host:
         routes = self._plan_routes(view, installed_routes, peers)
         refused = self._table.reconcile(installed_routes, routes, hops.hop, why)
         if peers is not None:
-            tunnelled = {route.node for route in routes if route.node is not None and hops.hop(route).device}
+            tunnelled = {
+                route.node
+                for route in routes
+                if route.node and route.node not in far_nodes and hops.hop(route).device
+            }
             peers.reconcile(far_nodes | tunnelled, keep_others=False)
             sync_addresses(self._netlink, hops.tunnel, sources)
         return refused
@@ -178,19 +261,11 @@ class Host:
     def _plan_routes(
         self, view: View, installed_routes: Sequence[KernelRoute], peers: TunnelPeers | None
     ) -> Collection[NodeRoute]:
-        """Returns the routes that the host needs, and reuses the last plan if its inputs have not changed."""
-        if self._cached_plan is None or self._cached_plan[:2] != (view, installed_routes):
-            nodes = [_node_of(installed.hop, peers) for installed in installed_routes]
-            before = [
-                NodeRoute(installed.prefix, node)
-                for installed, node in zip(installed_routes, nodes, strict=True)
-            ]
-            gc.disable()  # otherwise the collector spends half of the time traversing the planner's trees
-            try:
-                self._cached_plan = view, installed_routes, plan_routes(view, before)
-            finally:
-                gc.enable()
-        return self._cached_plan[2]
+        """Returns the routes that the host needs, and reuses the last plan if it is for the same view."""
+        if self._plan is None or self._plan.view != view:
+            before = [NodeRoute(route.prefix, _node_of(route.hop, peers)) for route in installed_routes]
+            self._plan = Plan(view, before)
+        return [*self._plan]
 
     def _export(self, view: View, why: str) -> None:
         """Writes this node's own ranges and its Service prefixes to the table that a BGP daemon exports."""
@@ -341,7 +416,7 @@ class Host:
         return {
             version: name
             for version, name in (fallback_pools | open_pools).items()
-            if hops.far(far_nodes, {version})
+            if not all(hops.is_direct(node, version) for node in far_nodes)
         }
 
     def _report_unreachable(self, far_nodes: Collection[Address], hops: NextHops, tunnel_error: str) -> None:
@@ -361,6 +436,15 @@ class Host:
                 why = "this node's own address is not known: set routes.node_address"
             report = Report.error("nodes-unreachable", nodes=" ".join(sorted(map(str, unreachable))), why=why)
         self._log.update("unreachable", report)
+
+
+def _other_nodes(view: View) -> frozenset[Address]:
+    return frozenset({node for name, node in view.nodes.items() if node is not None and name != view.name})
+
+
+def _needs_tunnel(view: View, far_nodes: Collection[Address], tunnel: int) -> bool:
+    # Routes to members whose address is unknown are kept, and they may need the tunnel.
+    return bool(far_nodes) or (tunnel > 0 and None in view.nodes.values())
 
 
 def _without_ipv6(view: View, why: str) -> View:

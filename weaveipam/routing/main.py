@@ -1,5 +1,5 @@
 """
-The main loop of `weaveipam routes`, which reconciles all routes after each change and every few seconds.
+The main loop of `weaveipam routes`, which applies each change, and checks all routes every few seconds.
 
 Only the main thread changes routes. Calls to the daemon and to iptables can block, so they run in separate
 threads, and the loop continues to maintain the routes while the daemon is down.
@@ -14,7 +14,7 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from weaveipam.client.errors import DaemonError
@@ -38,13 +38,14 @@ from weaveipam.routing.tunnel_addresses import TunnelAddresses
 from weaveipam.system.log import PlainLog
 
 CHECK_S = 10.0
-"""Seconds between reconciliations if nothing seems to have changed."""
+"""The most seconds between two full reconciliations, which repair what no notification has reported."""
 
 _ROUND_TIMEOUT_S = 3.0
 """Seconds for which an inspection waits for each reconcile loop, before it settles for the last findings."""
 _LOCK_PAUSE_S = 0.5
 _DEBOUNCE_S = 0.02
 """Seconds to wait after a kernel notification, because more changes usually follow immediately."""
+_VIEW_CHANGED = "the daemon reported a change"
 _LEAVING = frozenset({"leaving", "left"})
 """The states in which the daemon is giving up all its addresses, so the tunnel addresses are released."""
 
@@ -85,8 +86,10 @@ class RoutesLoop:
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._wake_reader.setblocking(False)
         self._wake_writer.setblocking(False)
+        self._is_woken = False
+        """Whether `wake` has requested a full reconciliation."""
         self._client = RoutesClient(config.socket)
-        self._owners = OwnersWatch(self._client, config.pools, log, self.wake)
+        self._owners = OwnersWatch(self._client, config.pools, log, self._interrupt_wait)
         self._tunnel_addresses = TunnelAddresses(self._client, log, self.wake)
         self._rules_due = threading.Event()
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
@@ -107,6 +110,10 @@ class RoutesLoop:
 
     def wake(self) -> None:
         """Makes the loop reconcile immediately. Safe to call from any thread, and from a signal handler."""
+        self._is_woken = True
+        self._interrupt_wait()
+
+    def _interrupt_wait(self) -> None:
         try:
             self._wake_writer.send(b"!")
         except BlockingIOError:
@@ -138,18 +145,16 @@ class RoutesLoop:
             self._owners.start()
             self._announcer.start()
             threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
-            seen: View | None = None
             why = ""
             while not self._ended:
                 with self._route_rounds.track_round():
-                    view = self._owners.view
+                    view, changed = self._owners.take()
                     if view is not None and view.known:
-                        self._reconcile(host, view, why if view == seen else "the daemon reported a change")
-                        seen = view
+                        self._reconcile(host, view, _VIEW_CHANGED if changed is None or changed else why)
                     else:
                         why = "the daemon has not responded yet" if view is None else self._why_unknown(view)
                         self._state.publish(State(ready=False, detail=self._owners.why_stale or why))
-                why = self._wait(netlink, events, host.devices)
+                why = self._wait(netlink, events, host)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
             # problem, for example after Services have been disabled.
@@ -219,6 +224,15 @@ class RoutesLoop:
             )
         self._publish_state(view, outcome)
 
+    def _follow(self, host: Host) -> bool:
+        """Applies the latest changes of the view. Returns False if they need a full reconciliation."""
+        view, changed = self._owners.take()
+        if view is None or changed is None or not host.follow(view, changed, _VIEW_CHANGED):
+            return False
+        if self._inspector.routed is not None:
+            self._inspector.routed = self._inspector.routed._replace(view=view)
+        return True
+
     def _closed_ports(self) -> frozenset[Port]:
         """Returns the gossip and tunnel ports to block for pods, or none if `close_ports` is disabled."""
         if not self._config.close_ports:
@@ -271,8 +285,8 @@ class RoutesLoop:
                 self.wake()
             self._rules_due.wait(CHECK_S)
 
-    def _wait(self, netlink: Netlink, events: RouteEvents, devices: Collection[int]) -> str:
-        """Maintains the routes to local pods until a full reconciliation is due, and returns the reason."""
+    def _wait(self, netlink: Netlink, events: RouteEvents, host: Host) -> str:
+        """Applies changes of the view and of local pods until a full reconciliation is due. Returns why."""
         deadline = time.monotonic() + CHECK_S
         while (now := time.monotonic()) < deadline:
             if now >= self._pods.due_at:
@@ -281,9 +295,13 @@ class RoutesLoop:
             ready, _, _ = select.select([self._wake_reader.fileno(), events.fileno()], [], [], remaining_s)
             if self._wake_reader.fileno() in ready:
                 self._wake_reader.recv(4096)
-                return "this node's addresses or rules have changed"
+                if self._is_woken:
+                    self._is_woken = False
+                    return "this node's addresses or rules have changed"
+                if not self._follow(host):
+                    return _VIEW_CHANGED
             if events.fileno() in ready:
                 time.sleep(_DEBOUNCE_S)
-                if reason := events.consume(devices):
+                if reason := events.consume(host.devices):
                     return reason
         return "something was missing"

@@ -72,7 +72,7 @@ class View:
     """The routing view: a snapshot from the local daemon of the pools, the nodes and their addresses."""
 
     version: str
-    """The value to pass as `after` in the next request, which then waits for a newer view."""
+    """The version of the last complete response. Changes that are applied later keep it."""
     name: str
     """The name of this node's daemon."""
     state: str
@@ -92,7 +92,7 @@ class View:
     nodes: Mapping[str, Address | None]
     """The underlay address of each member, including this node, by name. None if the address is unknown."""
     owned: tuple[MemberRange, ...]
-    """The ranges of the pools, each with its owner. Addresses that are not listed have no owner."""
+    """The ranges of the pools with their owners, sorted and disjoint. Other addresses have no owner."""
     lent: tuple[MemberRange, ...]
     """
     The addresses that are in use on a node other than their owner, each with the member that uses it.

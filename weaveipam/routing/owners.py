@@ -2,6 +2,7 @@
 Fetches the routing view, which lists the owner of each address, from this host's daemon.
 
 A separate thread long-polls the daemon, so that the main loop can maintain routes while the daemon is down.
+After the first response, the daemon sends only the members that have changed.
 """
 
 from __future__ import annotations
@@ -9,14 +10,17 @@ from __future__ import annotations
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
+from bisect import bisect_left, insort
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from ipaddress import ip_address
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Any
 
 from ring.address import Family, Range, blocks
-from weaveipam.client.errors import DaemonError
+from weaveipam.client.errors import DaemonError, NotFoundError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, MemberRange, Prefix, RoutedPool, View
@@ -27,6 +31,8 @@ GOSSIP_PORT = 6783
 """The daemon's default gossip port."""
 WAIT_S = 30.0
 """Seconds for which the daemon may hold a request open if nothing has changed."""
+REFRESH_S = 600.0
+"""Seconds after which the whole view is fetched and planned again, or `WAIT_S` if members have hostnames."""
 _RETRY_DELAYS_S = (0.1, 0.3, 1.0)
 """Seconds to wait after consecutive failed requests. The last value applies to all further failures."""
 _RESOLVE_S = 1.0
@@ -34,6 +40,8 @@ _RESOLVE_S = 1.0
 _IDLE_RATIO = 4.0
 """How many times as long the thread pauses as the last view took to process. This limits CPU usage to 20%."""
 _IDLE_S_MAX = 1.0
+_ORDER = attrgetter("family", "range.start", "member")
+"""The sort key of `View.owned` and `View.lent`."""
 
 
 class OwnersWatch:
@@ -62,8 +70,15 @@ class OwnersWatch:
 
         Once the daemon has known the address owners, a later view without them does not replace this one.
         """
-        self._version = ""
-        """The version of the last response, even if that response was not stored in `view`."""
+        self._changed: set[MemberRange] | None = None
+        """The changed ranges that `take` returns next."""
+        self._lock = threading.Lock()
+        """Keeps `view` and `_changed` consistent."""
+        self._latest: View | None = None
+        """The daemon's latest view, even if it was not stored in `view`. None after an error."""
+        self._position: str | None = None
+        """The position of `_latest` in the daemon's feed of changes."""
+        self._refresh_at = 0.0
         self.why_stale = "the daemon has not responded yet"
         """Why `view` may be out of date, or an empty string if it is current."""
         self.gossip_ports = frozenset({GOSSIP_PORT})
@@ -73,14 +88,24 @@ class OwnersWatch:
         """Starts the polling thread, which runs until the process exits."""
         threading.Thread(target=self._poll_forever, name="answers", daemon=True).start()
 
+    def take(self) -> tuple[View | None, Collection[MemberRange] | None]:
+        """
+        Returns `view`, and the ranges that have changed since the last call, as `apply_changes` defines them.
+
+        The ranges are None if anything in the view may have changed.
+        """
+        with self._lock:
+            changed, self._changed = self._changed, set()
+            return self.view, changed
+
     def _poll_forever(self) -> None:
         failures = 0
         began_s = time.process_time()
         while True:
             try:
-                view = self._fetch_view()
+                view, changed = self._fetch_view()
             except (DaemonError, ValueError) as error:
-                self.why_stale = str(error)
+                self._latest, self.why_stale = None, str(error)
                 self._log.update(
                     "daemon",
                     Report.warning("daemon-away", why=self.why_stale, routes="they stay as they are"),
@@ -93,11 +118,16 @@ class OwnersWatch:
             if failures:
                 self._log(Report.info("daemon-back"))
                 failures = 0
-            self._version = view.version
+            self._latest = view
             # A daemon that has just restarted does not know the owners yet, so the view from before the
             # restart is still the best one.
-            if view != self.view and (view.known or self.view is None or not self.view.known):
-                self.view = view
+            is_new = changed or view != self.view
+            if is_new and (view.known or self.view is None or not self.view.known):
+                with self._lock:
+                    self.view = view
+                    self._changed = (
+                        None if changed is None or self._changed is None else self._changed | changed
+                    )
                 self._wake()
                 # This includes the CPU time that the main loop spent on the previous view.
                 cpu_s = time.process_time() - began_s
@@ -107,14 +137,41 @@ class OwnersWatch:
             else:
                 began_s = time.process_time()
 
-    def _fetch_view(self) -> View:
-        """Returns the next view. The first request, and a retry after an error, return immediately."""
-        is_long_poll = bool(self._version) and not self.why_stale
-        if not is_long_poll:  # the ports change only when the daemon restarts
+    def _fetch_view(self) -> tuple[View, set[MemberRange] | None]:
+        """
+        Returns the next view, and its changed ranges or None if the daemon has sent the whole view.
+
+        The first request, and a retry after an error, return immediately.
+        """
+        latest = self._latest
+        if latest is None:  # the ports change only when the daemon restarts
             self.gossip_ports = gossip_ports(self._client.config())
-        document = self._client.routes(self._pools, self._version if is_long_poll else None, WAIT_S)
-        resolve(names(document), self._resolved, _RESOLVE_S)
+        if latest is None or time.monotonic() >= self._refresh_at:
+            self._position = None
+        try:
+            changes = self._client.route_changes(self._pools, self._position, WAIT_S)
+        except NotFoundError:  # COMPAT(0.5.0, running): the daemon lacks this route
+            after = None if latest is None else latest.version
+            return self._read(self._client.routes(self._pools, after, WAIT_S)), None
+        with _parsing():
+            self._position = changes["last"]
+            document = changes["view"]
+            if document is None and latest is not None:
+                self._resolve_hosts(changes["added"])
+                return apply_changes(latest, changes, self._resolved)
+        return self._read(document), None
+
+    def _read(self, document: Any) -> View:
+        self._refresh_at = time.monotonic() + REFRESH_S
+        with _parsing():
+            self._resolve_hosts(document["members"])
         return read(document, self._resolved)
+
+    def _resolve_hosts(self, members: Iterable[Any]) -> None:
+        if hostnames := names(members):
+            # The daemon does not notice when a hostname gets another address.
+            self._refresh_at = min(self._refresh_at, time.monotonic() + WAIT_S)
+            resolve(hostnames, self._resolved, _RESOLVE_S)
 
 
 def gossip_ports(document: Any) -> frozenset[int]:
@@ -164,20 +221,62 @@ def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVE
 
     Args:
         document: The decoded JSON.
-        resolved: The addresses of the hostnames that `names(document)` returns.
+        resolved: The addresses of the hostnames that `names` returns.
 
     Raises:
         ValueError: the response has an unexpected format, for example because it is from another release.
     """
-    try:
+    with _parsing():
         return _parse_view(document, resolved)
+
+
+def apply_changes(
+    view: View, changes: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED
+) -> tuple[View, set[MemberRange]]:
+    """
+    Returns the view after a response of `/v1/routes/changes`, and the ranges whose routes may have changed.
+
+    Those are the ranges that only one of the two views has, and those whose member has a new address. If no
+    member has joined, left or moved, both views have the same `nodes` object.
+    """
+    removed, added = changes["removed"], changes["added"]
+    before = {member["name"]: view.nodes[member["name"]] for member in removed}
+    after = {member["name"]: _node_address(member["host"], resolved) for member in added}
+    nodes = view.nodes
+    if before != after:
+        nodes = {**nodes, **after}
+        for name in before.keys() - after.keys():
+            del nodes[name]
+    changed: set[MemberRange] = set()
+
+    def updated(pieces: tuple[MemberRange, ...], field: str) -> tuple[MemberRange, ...]:
+        old, new = ({*_parse_member_ranges(members, field)} for members in (removed, added))
+        changed.update(
+            old ^ new, (piece for piece in old & new if before[piece.member] != after[piece.member])
+        )
+        result = list(pieces)
+        for piece in old - new:
+            del result[result.index(piece, bisect_left(result, _ORDER(piece), key=_ORDER))]
+        for piece in new - old:
+            insort(result, piece, key=_ORDER)
+        return tuple(result)
+
+    owned, lent = updated(view.owned, "owned"), updated(view.lent, "lent")
+    return replace(view, nodes=nodes, owned=owned, lent=lent), changed
+
+
+@contextmanager
+def _parsing() -> Iterator[None]:
+    """Raises ValueError for any error that a response of an unexpected format causes."""
+    try:
+        yield
     except (AttributeError, KeyError, TypeError, ValueError, OSError) as error:
         raise ValueError(f"cannot read the daemon's response: {type(error).__name__}: {error}") from None
 
 
-def names(document: Any) -> frozenset[str]:
+def names(members: Iterable[Any]) -> frozenset[str]:
     """Returns the members' hosts that are hostnames rather than IP addresses, and so need resolving."""
-    hosts = (member["host"] for member in document["members"])
+    hosts = (member["host"] for member in members)
     return frozenset(host for host in hosts if host is not None and _parse_address(host) is None)
 
 
@@ -215,7 +314,7 @@ def _parse_prefixes(texts: Iterable[str]) -> tuple[Prefix, ...]:
 
 def _parse_member_ranges(members: Iterable[Any], field: str) -> tuple[MemberRange, ...]:
     found = [MemberRange(*_parse_range(text), member["name"]) for member in members for text in member[field]]
-    return tuple(sorted(found, key=lambda piece: (piece.family, piece.range.start, piece.member)))
+    return tuple(sorted(found, key=_ORDER))
 
 
 def _node_address(host: str | None, resolved: Mapping[str, Address | None]) -> Address | None:

@@ -1,19 +1,31 @@
 """
 Plans the routes that a node needs, and the order in which to change them. This module performs no I/O.
 
-The pools are first divided into *stretches*, which are address ranges with a single next hop. The module
-`prefixes` then converts the stretches to as few routes as possible.
+The pools are halved into *cells*, which are prefixes that contain only a few of the members' ranges. Each
+cell is planned independently, so a change replans only the cells that it touches, and the result is the same
+as that of a new plan. A cell consists of *stretches*, which are address ranges with a single next hop. The
+module `prefixes` converts them to as few routes as possible.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import Enum
-from typing import Final, Literal, TypeAlias
+from functools import cached_property
+from itertools import chain
+from operator import attrgetter
+from typing import Final, Literal, TypeAlias, TypeVar
 
-from ring.address import Family, Range, union
+from ring.address import Family, Range, blocks, union
 from weaveipam.routing.model import Address, MemberRange, NodeRoute, RouteChange, View
 from weaveipam.routing.prefixes import Stretch, aggregate, flatten, overlay, prefix_of, range_of
+
+CELL_RANGES_MAX = 32
+"""The most owned ranges that begin in a cell. Smaller cells are replanned faster, but need more routes."""
+
+_START, _STOP = attrgetter("start"), attrgetter("stop")
+_POSITION = attrgetter("family", "range.start")
 
 
 class _Unknown(Enum):
@@ -26,85 +38,173 @@ _UNKNOWN: Final = _Unknown.UNKNOWN
 
 _Hop: TypeAlias = Address | Literal[_Unknown.UNKNOWN] | None
 """A next hop: another node's address, `_UNKNOWN`, or None if the addresses are local or have no owner."""
+_Span = TypeVar("_Span", Range, Stretch[_Hop])
 
 
-def plan_routes(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRoute]:
+class Plan:
     """
-    Returns the smallest set of routes that a node needs, with at most one route per prefix.
+    The routes that a node needs, with at most one route per prefix.
 
     The routes cover only pool addresses. An address is normally routed to the node that owns it. If this node
     owns the address, but a pod on another node uses it (see `View.lent`), it is routed to that node. This
     node's remaining addresses, and those without an owner, are unreachable unless a local pod has them.
 
-    Missing information never changes a route. If the daemon does not know the owners, the current routes are
-    kept. If a member's address is unknown, its packets go where they went before.
+    Missing information never changes a route: if a member's address is unknown, its packets go where they
+    went before.
 
     Args:
-        view: The daemon's routing view.
+        view: The daemon's routing view, in which the address owners must be known.
         before: The current routes, at most one per prefix.
     """
-    if not view.known:
-        return frozenset(before)
-    return frozenset(route for family in Family for route in _plan_family(view, before, family))
+
+    def __init__(self, view: View, before: Collection[NodeRoute] = ()) -> None:
+        assert view.known, "a view without owners must not change any route"
+        self.view = view
+        """The view that the routes are for."""
+        self._roots = {family: _pool_blocks(view, family) for family in Family}
+        self._cells: dict[tuple[Family, Range], tuple[NodeRoute, ...]] = {}
+        for family, roots in self._roots.items():
+            planner = _Planner(view, family, before)
+            for root in roots:
+                self._cells.update(planner.plan(root))
+        self._count = sum(map(len, self._cells.values()))
+
+    def __iter__(self) -> Iterator[NodeRoute]:
+        return chain.from_iterable(self._cells.values())
+
+    def __len__(self) -> int:
+        return self._count
+
+    def update(self, view: View, changed: Iterable[MemberRange]) -> tuple[set[NodeRoute], set[NodeRoute]]:
+        """
+        Adapts the plan to a newer view, and returns the routes that it has lost and those that it has gained.
+
+        Args:
+            view: The newer view. Its pools and this node's address must not have changed.
+            changed: The ranges that only one of the two views has, and those whose member has a new address.
+        """
+        self.view = view
+        outdated = {
+            (piece.family, block)
+            for piece in changed
+            for root in _overlapping(self._roots[piece.family], piece.range)
+            for block in self._outdated_blocks(root, piece)
+        }
+        old: set[NodeRoute] = set()
+        new: set[NodeRoute] = set()
+        for family, block in outdated:
+            before = [*self._pop_routes(family, block)]
+            cells = dict(_Planner(view, family, before).plan(block))
+            self._cells.update(cells)
+            old.update(before)
+            new.update(*cells.values())
+        self._count += len(new) - len(old)
+        return old - new, new - old
+
+    def _outdated_blocks(self, block: Range, piece: MemberRange) -> Iterator[Range]:
+        """Yields the largest parts of `block` that overlap `piece`, and that were a cell or are one now."""
+        if (piece.family, block) in self._cells or _is_cell(self.view, piece.family, block):
+            yield block
+            return
+        for half in _overlapping(_halves(block), piece.range):
+            yield from self._outdated_blocks(half, piece)
+
+    def _pop_routes(self, family: Family, block: Range) -> Iterator[NodeRoute]:
+        """Removes the cells that make up `block`, and yields their routes."""
+        if (family, block) in self._cells:
+            yield from self._cells.pop((family, block))
+            return
+        for half in _halves(block):
+            yield from self._pop_routes(family, half)
 
 
-def _plan_family(view: View, before: Iterable[NodeRoute], family: Family) -> Iterator[NodeRoute]:
-    """Yields the routes for one address family."""
-    pool_ranges = union(
-        range_of(prefix) for pool in view.pools for prefix in pool.prefixes if prefix.version == family
-    )
-    hops = _member_hops(view)
-    stretches: list[Stretch[_Hop]] = [Stretch(span.start, span.stop, None) for span in pool_ranges]
-    stretches = overlay(stretches, _stretches(view.owned, hops, family))
-    stretches = overlay(stretches, _stretches(view.lent, hops, family))
-    unknown = [stretch for stretch in stretches if stretch.hop is _UNKNOWN]
-    if unknown:
-        stretches = overlay(stretches, _previous_hops(unknown, before, family))
-    for start, stop, hop in aggregate(
-        stretches, sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
-    ):
-        assert hop is not _UNKNOWN, "unknown hops were replaced by the previous ones"
-        yield NodeRoute(prefix_of(family, Range(start, stop)), hop)
+class _Planner:
+    """Plans the cells of one address family. `before` must include the current routes to those cells."""
 
+    def __init__(self, view: View, family: Family, before: Iterable[NodeRoute]) -> None:
+        self._view = view
+        self._family = family
+        self._before = before
+        self._own = view.nodes.get(view.name)
+        self._lent = self._stretches(view.lent)
 
-def _member_hops(view: View) -> dict[str, _Hop]:
-    """Returns the next hop for each member, by name. Members with this node's address count as this node."""
-    own = view.nodes.get(view.name)
-    hops: dict[str, _Hop] = {}
-    for name, node in view.nodes.items():
+    def plan(self, block: Range) -> Iterator[tuple[tuple[Family, Range], tuple[NodeRoute, ...]]]:
+        """Yields each cell of an aligned block with its routes."""
+        if _is_cell(self._view, self._family, block):
+            yield (self._family, block), tuple(self._routes(block))
+            return
+        for half in _halves(block):
+            yield from self.plan(half)
+
+    def _routes(self, cell: Range) -> Iterator[NodeRoute]:
+        low, high = _owned_inside(self._view, self._family, cell)
+        stretches: list[Stretch[_Hop]] = [Stretch(cell.start, cell.stop, None)]
+        # The range before `low` can extend into the cell.
+        stretches = overlay(stretches, self._stretches(self._view.owned[max(low - 1, 0) : high]))
+        stretches = overlay(stretches, _overlapping(self._lent, cell))
+        if unknown := [stretch._replace(hop=None) for stretch in stretches if stretch.hop is _UNKNOWN]:
+            stretches = overlay(stretches, overlay(unknown, _overlapping(self._previous, cell)))
+        order = sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
+        for start, stop, hop in aggregate(stretches, order):
+            assert hop is not _UNKNOWN, "unknown hops were replaced by the previous ones"
+            yield NodeRoute(prefix_of(self._family, Range(start, stop)), hop)
+
+    def _stretches(self, member_ranges: Iterable[MemberRange]) -> list[Stretch[_Hop]]:
+        """Converts sorted member ranges to disjoint stretches. Where two overlap, the first one wins."""
+        stretches: list[Stretch[_Hop]] = []
+        stop = 0
+        for family, addresses, member in member_ranges:
+            if family is self._family and stop < addresses.stop:
+                start, stop = max(stop, addresses.start), addresses.stop
+                stretches.append(Stretch(start, stop, self._hop(member)))
+        return stretches
+
+    def _hop(self, member: str) -> _Hop:
+        """Returns the next hop for a member. Members with this node's address count as this node."""
+        if member == self._view.name:
+            return None
+        node = self._view.nodes.get(member)
         if node is None:
-            hops[name] = _UNKNOWN
-        elif node == own:
-            hops[name] = None
-        else:
-            hops[name] = node
-    return {**hops, view.name: None}
+            return _UNKNOWN
+        return None if node == self._own else node
+
+    @cached_property
+    def _previous(self) -> list[Stretch[_Hop]]:
+        """The next hops of the current routes, as sorted, disjoint stretches."""
+        return flatten(
+            Stretch(addresses.start, addresses.stop, route.node)
+            for route in self._before
+            if route.prefix.version == self._family
+            for addresses in (range_of(route.prefix),)
+        )
 
 
-def _stretches(
-    member_ranges: Iterable[MemberRange], hops: Mapping[str, _Hop], family: Family
-) -> list[Stretch[_Hop]]:
-    """Converts sorted member ranges to disjoint stretches. Where two ranges overlap, the first one wins."""
-    stretches: list[Stretch[_Hop]] = []
-    stop = 0
-    for member_range in member_ranges:
-        if member_range.family is family and stop < member_range.range.stop:
-            start, stop = max(stop, member_range.range.start), member_range.range.stop
-            stretches.append(Stretch(start, stop, hops.get(member_range.member, _UNKNOWN)))
-    return stretches
+def _pool_blocks(view: View, family: Family) -> list[Range]:
+    """Returns the largest aligned blocks that the pools fill, sorted."""
+    ranges = (range_of(prefix) for pool in view.pools for prefix in pool.prefixes if prefix.version == family)
+    return [block for addresses in union(ranges) for block in blocks(addresses)]
 
 
-def _previous_hops(
-    unknown: Sequence[Stretch[_Hop]], before: Iterable[NodeRoute], family: Family
-) -> list[Stretch[_Hop]]:
-    """Returns the `unknown` stretches with the next hops of the current routes, or None without a route."""
-    current: list[Stretch[_Hop]] = [
-        Stretch(addresses.start, addresses.stop, route.node)
-        for route in before
-        if route.prefix.version == family
-        for addresses in (range_of(route.prefix),)
-    ]
-    return overlay([stretch._replace(hop=None) for stretch in unknown], flatten(current))
+def _is_cell(view: View, family: Family, block: Range) -> bool:
+    low, high = _owned_inside(view, family, block)
+    return high - low <= CELL_RANGES_MAX
+
+
+def _owned_inside(view: View, family: Family, block: Range) -> tuple[int, int]:
+    """Returns the bounds of the slice of `view.owned` that begins in `block`, after its first address."""
+    low = bisect_right(view.owned, (family, block.start), key=_POSITION)
+    return low, bisect_left(view.owned, (family, block.stop), low, key=_POSITION)
+
+
+def _halves(block: Range) -> tuple[Range, Range]:
+    middle = (block.start + block.stop) // 2
+    return Range(block.start, middle), Range(middle, block.stop)
+
+
+def _overlapping(spans: Sequence[_Span], addresses: Range) -> Sequence[_Span]:
+    """Returns those of the sorted, disjoint `spans` that overlap `addresses`."""
+    low = bisect_right(spans, addresses.start, key=_STOP)
+    return spans[low : bisect_left(spans, addresses.stop, low, key=_START)]
 
 
 def _hop_sort_key(hop: _Hop) -> tuple[int, int]:

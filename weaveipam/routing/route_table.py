@@ -155,7 +155,7 @@ def _request(
     return Request(kind, {**common, **fields}, attached, flags)
 
 
-@lru_cache(maxsize=1 << 13)  # every reconciliation reads mostly the same routes
+@lru_cache(maxsize=1 << 14)  # every reconciliation reads mostly the same routes
 def _decode_route(entry: bytes, tunnel: int) -> tuple[int, KernelRoute]:
     """Decodes a raw route entry, and returns its table number and the route."""
     values = attributes(entry, _ROUTE.size)
@@ -212,6 +212,7 @@ class RouteTable:
         desired: Collection[NodeRoute],
         hop: Callable[[NodeRoute], Hop],
         why: str,
+        total: int | None = None,
     ) -> int:
         """
         Reconciles the table with the desired routes. Returns how many changes the kernel rejected.
@@ -221,6 +222,7 @@ class RouteTable:
             desired: The desired routes, at most one per prefix.
             hop: Returns the kernel's next hop for a desired route.
             why: The reason for this reconciliation, for the log.
+            total: The number of all routes, for the log, if `present` and `desired` are only a part of them.
 
         Raises:
             OSError: the kernel does not respond.
@@ -248,7 +250,7 @@ class RouteTable:
             fields = (
                 ("set", len(to_install)),
                 ("deleted", len(requests) - len(to_install)),
-                ("routes", len(desired)),
+                ("routes", len(desired) if total is None else total),
                 ("why", why),
             )
             self.log(Report(Level.INFO, "routes-changed", (("table", self.mark.table), *fields)))

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from ipaddress import ip_address
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -70,11 +71,22 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
     assert json.loads(out.getvalue().splitlines()[-1])["event"] == "daemon-away"
 
 
-def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> None:
+class ClientOfOlderDaemon(RoutesClient):
+    """A client whose requests for changes go to a route that the daemon lacks, as with 0.5.0."""
+
+    def route_changes(self, *_: object) -> Any:
+        """Raises the error for an unknown route."""
+        return self._transport.ask("GET", "/v1/routes/unknown")
+
+
+@pytest.mark.parametrize("client", [RoutesClient, ClientOfOlderDaemon])
+def test_all_pools_include_new_ones(
+    daemon: tuple[str, Callable[[], None]], client: type[RoutesClient]
+) -> None:
     """A pool that is created later is in the next response, if it has a gateway for pods."""
     socket, _ = daemon
     answers = OwnersWatch(
-        RoutesClient(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
+        client(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
     )
     answers.start()
     wait(lambda: answers.view is not None and answers.view.ready)

@@ -17,6 +17,7 @@ The `list` command shows the first line of a scenario's docstring. Constants des
 - `FORMED = False` starts `play` before the cluster has formed.
 - `CLOCKS_SET = True` gives all hosts the correct time. Otherwise their wall clocks differ by up to a day.
 - `RECORDS = True` declares that `play` uses `SimulatedStage.records`, and so runs in virtual time only.
+- `VIRTUAL = True` declares that `play` sends requests to the nodes directly, which also needs virtual time.
 - `UNTIL` describes a missing feature, if the scenario cannot run yet.
 """
 

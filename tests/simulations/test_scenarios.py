@@ -56,6 +56,8 @@ SMALL = {"churn-week": 5.0, "parked-node": 2.0, "replace-nodes": 2.0, "spot-loss
 
 WITH_RECORDS = [name for name in scenarios.names() if hasattr(scenarios.load(name), "RECORDS")]
 """Scenarios that need simulated disks. They have a fixed sequence, and their own number of nodes."""
+WITH_REQUESTS = [name for name in scenarios.names() if hasattr(scenarios.load(name), "VIRTUAL")]
+"""Scenarios that send their own requests, and so cannot be rehearsed."""
 
 
 class Rehearsal:
@@ -334,7 +336,9 @@ def test_what_cannot_run_yet_says_so() -> None:
 
 @pytest.mark.parametrize("minutes", [0.1, 1.0])
 @pytest.mark.parametrize("nodes", [3, 5, 8])
-@pytest.mark.parametrize("name", [name for name in scenarios.names() if name not in WITH_RECORDS])
+@pytest.mark.parametrize(
+    "name", [name for name in scenarios.names() if name not in WITH_RECORDS + WITH_REQUESTS]
+)
 def test_a_scenario_makes_sense_for_any_cluster(name: str, nodes: int, minutes: float) -> None:
     """The scenario takes its time, uses only existing machines, and repairs what it breaks."""
     scenario = scenarios.load(name)

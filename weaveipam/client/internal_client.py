@@ -92,6 +92,12 @@ class InternalClient(AsyncClient):
         """Replaces these electors with other members."""
         await self._call("POST", "electors", "replace", body={"names": names})
 
+    async def pledges(self, names: Sequence[str]) -> list[responses.Pledge]:
+        """Asks members for their pledges, and returns those that arrive. See `kube.service_ledger`."""
+        return cast(
+            "list[responses.Pledge]", await self._call("POST", "cluster", "pledges", body={"names": names})
+        )
+
     # Allocations
 
     release = method_of(operations.release_at)  # internal callers know which daemon holds each key

@@ -282,7 +282,7 @@ class Config:
     def settings(self, endpoint: Endpoint) -> NodeSettings:
         """Returns the settings for the core's `Node`. `endpoint` is where peers can reach the daemon."""
         allocation = AllocationSettings.preset(self.preset)
-        allocation = replace(allocation, node_labels=self.labels)
+        allocation = replace(allocation, node_labels=self.labels, guards_service_pools=self.kubernetes)
         if self.sync_wait is not None:
             allocation = replace(allocation, sync_wait_s=self.sync_wait)
         return NodeSettings(

@@ -86,7 +86,7 @@ class Metrics:
         """The objects that the controller cannot serve. They also appear as findings."""
         self._ask = ask
         self.allocate: Callable[[Allocate], Awaitable[Response]] = ask
-        """Handles all allocation requests. On Kubernetes, it is replaced by `ServicePledge.allocate`."""
+        """Handles all allocation requests. On Kubernetes, it is replaced by `LedgerWriter.allocate`."""
         self._registry = CollectorRegistry()
         self._snapshot = _Snapshot(counts)
         self._registry.register(self._snapshot)

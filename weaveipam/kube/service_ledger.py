@@ -2,18 +2,18 @@
 The ledger: a ConfigMap in which the controller and the daemons agree on who may assign Service addresses.
 
 A Service should get an address even while the daemon that owns the address is down. That is only safe if the
-daemon cannot have allocated it to another client, such as a pod. Each daemon therefore publishes a *pledge*:
-a list of Service ranges from which it serves only the controller, unless the pool has been marked as *shared*
-with other clients. The ledger has these keys:
+daemon cannot have allocated it to another client, such as a pod. Each daemon therefore gives the controller a
+*pledge*: a list of Service ranges from which it serves only the controller, unless the pool has been marked
+as *shared* with other clients. The ledger has these keys:
 
-- `pledge.NAME.INCARNATION`, written by a daemon: the digest of the ranges that it has pledged.
-- `ranges.DIGEST`, written by a daemon: the ranges of a pledge. They are stored separately because most
-  pledges are identical.
-- `shared.POOL`, written by a daemon: marks a pool that other clients use too. It is never removed.
 - `unrecorded`, written by the controller: the addresses that Services have, but that no daemon has allocated
   yet.
+- `shared.POOL`, written by a daemon or the controller: marks a pool that other clients use too. It is never
+  removed.
+- `withdrawn.DIGEST`, written by the electors: ranges that have stopped being Service ranges. The controller
+  removes them from all pledges, and then deletes the key.
+- `pledge.*`, `ranges.*` and `members.*`: the pledges. See `weaveipam.controller.services.pledges`.
 
-The controller also removes the pledges of former members, and ranges that are no longer used for Services.
 `docs/design/safety.md` explains why no address is assigned twice.
 """
 
@@ -26,26 +26,23 @@ from typing import NamedTuple
 from weaveipam.kube.client import Object
 
 NAME = "weaveipam-service-ledger"
-PLEDGE, RANGES, SHARED, UNRECORDED = "pledge.", "ranges.", "shared.", "unrecorded"
-_NAME_CHARACTERS_MAX = 200
-"""The length to which daemon names are truncated, so that a key stays within the limit of 253 characters."""
+SHARED, UNRECORDED, WITHDRAWN = "shared.", "unrecorded", "withdrawn."
 
 
-def pledge_key(name: str, incarnation: str) -> str:
-    """Returns the key for the pledge of one daemon identity. `incarnation` has 16 hexadecimal digits."""
-    return f"{PLEDGE}{name[:_NAME_CHARACTERS_MAX]}.{incarnation}"
-
-
-def pledge_data(key: str, ranges: Iterable[str]) -> dict[str, str]:
-    """Returns the ConfigMap entries with which a daemon pledges these ranges."""
-    text = " ".join(ranges)
-    digest = hashlib.sha256(text.encode()).hexdigest()[:16]
-    return {key: digest, RANGES + digest: text}
+def digest_of(text: str) -> str:
+    """Returns the 16 hexadecimal digits that stand for a list of ranges in the ledger's keys."""
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 def shared_data(pools: Iterable[str]) -> dict[str, str]:
     """Returns the ConfigMap entries that mark these pools as shared with other clients."""
     return {SHARED + pool: "true" for pool in pools}
+
+
+def withdrawn_data(ranges: Iterable[str]) -> dict[str, str]:
+    """Returns the ConfigMap entry that withdraws these ranges from all pledges."""
+    text = " ".join(ranges)
+    return {WITHDRAWN + digest_of(text): text}
 
 
 class Ledger(NamedTuple):
@@ -63,10 +60,13 @@ class Ledger(NamedTuple):
         """The addresses that only the controller knows to be in use."""
         return self.data.get(UNRECORDED, "").split()
 
+    @property
+    def withdrawn(self) -> list[str]:
+        """The ranges for which no recorded pledge counts."""
+        return [
+            text for key, value in self.data.items() if key.startswith(WITHDRAWN) for text in value.split()
+        ]
+
     def is_shared(self, pool: str) -> bool:
         """Returns whether clients other than Services may use a pool."""
         return SHARED + pool in self.data
-
-    def pledged_by(self, key: str) -> str:
-        """Returns the space-separated ranges of a pledge, or an empty string if there is no such pledge."""
-        return self.data.get(RANGES + self.data.get(key, ""), "")

@@ -107,6 +107,8 @@ def _load(scenario: str) -> ModuleType:
         )
     if hasattr(module, "RECORDS"):
         raise UnsupportedError(f"{scenario} runs in virtual time only, because it needs simulated disks")
+    if hasattr(module, "VIRTUAL"):
+        raise UnsupportedError(f"{scenario} runs in virtual time only, because it sends internal requests")
     missing = scenarios.missing_feature(module)
     if missing is not None:
         raise UnsupportedError(f"{scenario} {missing}")

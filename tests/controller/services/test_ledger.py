@@ -5,29 +5,38 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import aclosing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.processes import WEAVEIPAM, HttpError
 from simulations.testbeds.installation import NAMESPACE
 from support.balancing import addresses_of
 from support.manager import managing
-from support.pledging import ADDRESSES, Lan, pledging
+from support.mutation import Mutation
+from support.pledging import ADDRESSES, POOL, Lan, pledging
+from support.releases import RELEASE_0_5, check_out
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
 from weaveipam.controller.services.fencing import FENCE
+from weaveipam.controller.services.ledger import ServiceLedger
+from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client, ConflictError, ExistsError, NotFoundError
-from weaveipam.kube.service_ledger import NAME, PLEDGE, pledge_data, pledge_key
+from weaveipam.kube.service_ledger import NAME
 from weaveipam.kube.service_status import SERVICES
+from weaveipam.kube.watch import follow
 
 pytestmark = [pytest.mark.slow, pytest.mark.root]
 
 STATIC = "metallb.io/loadBalancerIPs"
 STEPS = 40
+WIDER = f"{ADDRESSES[0]}-192.0.2.29"
 
 
 async def until_recorded(lan: Lan) -> None:
@@ -104,6 +113,85 @@ async def test_a_partitioned_daemon_gives_no_service_address_to_another_client(
         assert "" == other.allocate("vm", second)
 
 
+async def test_a_change_of_the_pool_is_one_write_and_a_restart_is_none(
+    any_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """The number of writes to the ledger does not depend on the number of daemons."""
+    async with pledging(any_kubeconfig, "abcde", tmp_path, "writes") as lan:
+        cluster = lan.cluster
+        await cluster.stop()
+        watch = follow(cluster.client, CONFIG_MAPS, NAMESPACE, fields=f"metadata.name={NAME}")
+        async with aclosing(watch):
+            await anext(watch)
+            for daemon in lan.daemons[1:]:
+                daemon.terminate()
+                daemon.start()
+                daemon.wait_ready()
+            lan.change_pool(ranges=[WIDER])
+            for daemon in lan.daemons:
+                await cluster.eventually(lambda it=daemon: "192.0.2.29" in str(it.ask("GET", "/v1/pools")))  # type: ignore[misc]
+            await cluster.eventually(lambda: {"alive"} == lan.states())
+            cluster.start()
+            await lan.until_pledged(WIDER)
+            await cluster.advance(2 * RESYNC_S)
+
+            (first_write, *_) = (await anext(watch)).items
+            assert first_write["data"] == (await lan.ledger()).data
+
+
+@pytest.mark.parametrize("is_seen_by", [pytest.param("controller", marks=pytest.mark.nightly), "electors"])
+async def test_an_old_pledge_does_not_count_when_a_pool_regains_services(
+    any_kubeconfig: Path, tmp_path: Path, is_seen_by: str
+) -> None:
+    """A daemon that is down may have allocated from the pool while the pool was not for Services."""
+    async with pledging(any_kubeconfig, "abc", tmp_path, f"regained-{is_seen_by}") as lan:
+        cluster, lost = lan.cluster, lan.daemons[2]
+        address = next(text for daemon in lan.daemons for text in lan.owned_by(daemon))
+        await cluster.stop()
+        pledges = (await lan.ledger()).data
+        lan.change_pool(services=None, manual=True)
+        await lan.until_pledged()
+        await cluster.eventually(lambda: not lost.allocate("vm", address))
+        lost.kill()
+        if is_seen_by == "controller":
+            for daemon in lan.daemons[:2]:  # so that no elector still has a withdrawal to write
+                daemon.terminate()
+                daemon.start()
+            await cluster.client.delete(CONFIG_MAPS, NAME, NAMESPACE)
+            await cluster.client.create(CONFIG_MAPS, {"metadata": {"name": NAME}, "data": pledges}, NAMESPACE)
+            for daemon in lan.daemons[:2]:
+                daemon.wait_ready()
+            cluster.start()
+            await lan.until_pledged()
+            await cluster.stop()
+
+        lan.change_pool(services="local")
+        cluster.start()
+        await cluster.service("web", {STATIC: address})
+        await cluster.waits("web", "DaemonsNotReady")
+        lost.start()
+        await cluster.waits("web", "AddressInUse")
+
+
+async def test_a_daemon_marks_a_pool_that_its_clients_already_use(
+    any_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """No controller has to ask for the mark, and the daemon continues to serve those clients."""
+    async with pledging(any_kubeconfig, "ab", tmp_path, "used") as lan:
+        cluster, other = lan.cluster, lan.daemons[1]
+        await cluster.stop()
+        lan.change_pool(services=None, manual=True)
+        await cluster.eventually(lambda: not other.allocate("vm", ADDRESSES[0]))
+
+        lan.change_pool(services="local")
+
+        polling = cluster.polling()
+        while not (await lan.ledger()).is_shared(POOL):
+            await polling.pause(other.log_tail())
+        assert "" == other.allocate("second-vm", ADDRESSES[1])
+        cluster.start()
+
+
 async def test_the_pledge_of_a_former_member_is_removed(any_kubeconfig: Path, tmp_path: Path) -> None:
     """
     The pledge of an unknown daemon is removed at the second resync, together with its range list.
@@ -112,18 +200,82 @@ async def test_the_pledge_of_a_former_member_is_removed(any_kubeconfig: Path, tm
     """
     async with pledging(any_kubeconfig, "ab", tmp_path, "former") as lan:
         cluster = lan.cluster
-        await cluster.settle()
-        of_members = (await lan.ledger()).data
-        of_former = pledge_data(pledge_key("gone", f"{1:016x}"), ["198.51.100.0/24"])
+        await cluster.advance(RESYNC_S)
+        of_members = await lan.ledger()
+        pledges = Pledges.read(of_members)
+        pledges.put(Pledger.of("gone", f"{1:016x}"), ["198.51.100.0/24"])
+        of_former = pledges.changes_to(of_members)
         await cluster.client.patch(CONFIG_MAPS, NAME, {"data": of_former}, NAMESPACE)
 
         await cluster.advance(RESYNC_S)
         assert of_former.items() <= (await lan.ledger()).data.items()
         await cluster.advance(RESYNC_S)
-        remaining = await lan.ledger()
-        assert of_former.keys().isdisjoint(remaining.data)
-        pledges = [key for key in of_members if key.startswith(PLEDGE)]
-        assert [bool(remaining.pledged_by(key)) for key in pledges] == [True, True]
+        assert of_members == await lan.ledger()
+
+
+@contextmanager
+def controller_of(sources: Path, lan: Lan, kubeconfig: Path) -> Iterator[None]:
+    """Runs the controller of an earlier release on the first daemon's node."""
+    daemon = lan.daemons[0]
+    command = ["env", "-C", str(sources), f"KUBECONFIG={kubeconfig}", *WEAVEIPAM, "controller"]
+    options = ["--namespace", NAMESPACE, "--socket", str(daemon.socket), "--no-pod-network"]
+    process = daemon.launch([*command, *options], daemon.log.with_name("controller.log"))
+    try:
+        yield
+    finally:
+        process.terminate()
+        process.wait()
+
+
+async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """The entries and pledges of 0.5.0 still count, and 0.5.0 respects the entries of this release."""
+    previous = check_out(RELEASE_0_5, tmp_path / "previous", "weaveipam", "ring", "cni")
+    async with pledging(own_api_server.kubeconfig, "abc", tmp_path, "upgrade", previous) as lan:
+        cluster, running, lost = lan.cluster, lan.daemons[:2], lan.daemons[2]
+
+        async def assign(name: str, address: str) -> None:
+            await cluster.service(name, {STATIC: address})
+            polling = cluster.polling()
+            while addresses_of(item := await cluster.item(SERVICES, name)) != [address]:
+                await polling.pause(item)
+
+        def install(sources: Path | None) -> None:
+            for daemon in running:
+                daemon.terminate()
+                daemon.sources = sources
+                daemon.start()
+                daemon.wait_ready()
+
+        await cluster.stop()
+        lan.change_pool(ranges=[WIDER])
+        await lan.until_pledged(WIDER)
+        first, second, third, *_ = lan.owned_by(lost, [f"192.0.2.{last}" for last in range(10, 30)])
+        lost.kill()
+        with controller_of(previous, lan, own_api_server.kubeconfig):
+            await assign("before", first)
+        before = await lan.ledger()
+
+        install(None)
+        cluster.start()
+        await cluster.advance(RESYNC_S)
+        after = await lan.ledger()
+        assert ([first], Pledges.read(before)) == (after.unrecorded, Pledges.read(after))
+        await assign("upgraded", second)
+        lan.change_pool(ranges=[WIDER, "192.0.2.40-192.0.2.49"])
+        polling = cluster.polling()
+        while sum(key.count(".") == 2 for key in (await lan.ledger()).data) > 1:  # the daemons' own keys
+            await polling.pause(await lan.ledger())
+        assert [WIDER] == await lan.pledged()
+
+        await cluster.stop()
+        install(previous)
+        with controller_of(previous, lan, own_api_server.kubeconfig):
+            await assign("rolled-back", third)
+            assert [first, second, third] == (await lan.ledger()).unrecorded
+            assert "while a node was down" in running[1].allocate("vm", second)
+            lost.start()
+            await until_recorded(lan)
+        cluster.start()
 
 
 async def test_a_deposed_leader_cannot_write_an_address_that_its_successor_assigns(
@@ -184,6 +336,7 @@ class Faults:
         self._has_other_clients = has_other_clients
         self.others: dict[str, str] = {}
         """The addresses that other clients were told, by key."""
+        self._deposed: list[asyncio.Future[None]] = []
 
     async def change(self, step: int) -> None:
         """Makes one random change."""
@@ -192,7 +345,8 @@ class Faults:
         daemon = chance.choice(self._lan.daemons[1:])
         others = 3 if self._has_other_clients and step > STEPS // 3 else 0
         match chance.choices(
-            ["create", "delete", "power", "cable", "leader", "other"], [8, 4, 2, 2, 1, others]
+            ["create", "delete", "power", "cable", "leader", "depose", "widen", "other"],
+            [8, 4, 2, 2, 1, 1, 1, others],
         )[0]:
             case "create":
                 with suppress(ExistsError):
@@ -208,13 +362,54 @@ class Faults:
             case "cable":
                 chance.choice([self._lan.relay.cut, self._lan.relay.heal])(daemon.name)
             case "leader":
-                await cluster.stop()
+                await self.restart_controller()
+            case "depose":
+                await cluster.eventually(lambda: cluster.leader)
+                self._deposed.append(cluster.depose())
                 cluster.start()
+            case "widen":
+                with suppress(HttpError):  # there may be no quorum
+                    ranges = {"ranges": [f"{ADDRESSES[0]}-192.0.2.{20 + step}"]}
+                    await asyncio.to_thread(cluster.daemon.ask, "PATCH", f"/v1/pools/{POOL}?wait=0.3", ranges)
             case _:
                 daemon = chance.choice(self._lan.daemons)
                 with suppress(OSError):  # the daemon is down
                     if not await asyncio.to_thread(daemon.allocate, f"vm{step}", address):
                         self.others[f"vm{step}"] = address
+
+    async def restart_controller(self) -> None:
+        """Stops the leader and the deposed leaders, and starts a new one."""
+        for deposed in self._deposed:
+            deposed.cancel()
+        await asyncio.gather(*self._deposed, return_exceptions=True)
+        self._deposed.clear()
+        await self._lan.cluster.stop()
+        self._lan.cluster.start()
+
+    async def repair(self) -> None:
+        """Ends all partitions, and starts all daemons."""
+        for daemon in self._lan.daemons:
+            self._lan.relay.heal(daemon.name)
+            if not daemon.pid:
+                daemon.start()
+            daemon.wait_ready()
+
+    async def request_taken_addresses(self) -> None:
+        """Lets Services request the addresses of other clients while their daemons are unreachable."""
+        cluster = self._lan.cluster
+        for item in await cluster.items(SERVICES):
+            await cluster.delete(SERVICES, item["metadata"]["name"])
+        await until_recorded(self._lan)
+        for address in ADDRESSES:
+            if not await asyncio.to_thread(self._lan.daemons[1].allocate, f"last-{address[-2:]}", address):
+                self.others[f"last-{address[-2:]}"] = address
+        for daemon in self._lan.daemons[1:]:
+            self._lan.relay.cut(daemon.name)
+        await self.restart_controller()  # so that it has forgotten which addresses were rejected
+        for key, address in self.others.items():
+            await cluster.service(key, {STATIC: address})
+            await cluster.until(SERVICES, key, lambda item: item["status"].get("conditions"))
+        await self.list_services()
 
     async def list_services(self) -> list[Any]:
         """Returns all Services, after checking that there is no duplicate IP."""
@@ -222,11 +417,13 @@ class Faults:
         users = Counter(
             [*self.others.values(), *(address for item in items for address in addresses_of(item))]
         )
-        assert {1} >= set(users.values()), (users, self.others)
+        assert {1} >= set(users.values()), f"duplicate IP: {users}, {self.others}"
         return items
 
     async def until_served(self) -> None:
         """Waits until no Service lacks an address that nobody has or has requested."""
+        if self._deposed:  # an address that a deposed leader has allocated is released only by a resync
+            await self.restart_controller()
         polling = self._lan.cluster.polling()
         while True:
             items = await self.list_services()
@@ -241,29 +438,39 @@ class Faults:
             await polling.pause(free, wanted, self._lan.cluster.reports[-10:])
 
 
-@pytest.mark.parametrize("seed", range(12))
-async def test_no_failure_of_nodes_duplicates_or_withholds_an_address(
-    any_kubeconfig: Path, tmp_path: Path, seed: int
-) -> None:
-    """
-    No node failure duplicates or withholds an address.
-
-    Until another client uses the pool, Services are also served during the failures.
-    """
+async def run_with_faults(kubeconfig: Path, folder: Path, seed: int, namespace: str) -> None:
+    """Makes random changes. Until another client uses the pool, Services must be served in between."""
     chance, has_other_clients = random.Random(seed), bool(seed % 2)
-    async with pledging(any_kubeconfig, "abc", tmp_path, f"faults-{seed}") as lan:
+    async with pledging(kubeconfig, "abc", folder, namespace) as lan:
         faults = Faults(lan, chance, has_other_clients=has_other_clients)
         for step in range(STEPS):
             await faults.change(step)
             await asyncio.sleep(chance.random() / 10)
             await faults.list_services()
-            if step % 10 == 9 and not (await lan.ledger()).is_shared("lan"):
+            if step % 10 == 9 and not (await lan.ledger()).is_shared(POOL):
                 await faults.until_served()
 
-        for daemon in lan.daemons:
-            lan.relay.heal(daemon.name)
-            if not daemon.pid:
-                daemon.start()
-            daemon.wait_ready()
+        await faults.repair()
         await faults.until_served()
         await until_recorded(lan)
+        if has_other_clients:
+            await faults.request_taken_addresses()
+
+
+@pytest.mark.parametrize("seed", range(12))
+async def test_no_failure_of_nodes_duplicates_or_withholds_an_address(
+    any_kubeconfig: Path, tmp_path: Path, seed: int
+) -> None:
+    """No partition, restart or deposed leader duplicates or withholds an address."""
+    await run_with_faults(any_kubeconfig, tmp_path, seed, f"faults-{seed}")
+
+
+@pytest.mark.nightly
+async def test_the_random_faults_find_a_controller_that_ignores_marks(
+    any_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """A planted defect shows that the random faults lead to a duplicate IP unless the marks prevent it."""
+    defect = Mutation(ServiceLedger._unshared_addresses, "ledger.is_shared(name)", "False")
+
+    with defect.applied(), pytest.raises(AssertionError, match="duplicate IP"):
+        await run_with_faults(any_kubeconfig, tmp_path, 1, "planted")

@@ -53,6 +53,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import NameStore
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings
+from weaveipam.core.state.service_guard import ServiceGuard
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import take_contents
 from weaveipam.core.transfer.peer_requests import PeerRequests
@@ -578,6 +579,22 @@ DEFECTS = (
         seed=1,
         minutes=0.6,
         faults=("pause",),
+    ),
+    defect(
+        "pledge-hides-clients",
+        "A daemon pledges a Service pool in which another client already has an address.",
+        Mutation(ServiceGuard.pledge, "self._has_other_clients(pool)", "False"),
+        caught_by="claim",
+        seed=4,
+        scenario="service-pledges",
+    ),
+    defect(
+        "service-pool-unguarded",
+        "A daemon serves another client from a pledged pool without marking it as shared.",
+        Mutation(ServiceGuard.admit, "pool in self._open", "True"),
+        caught_by="claim",
+        seed=2,
+        scenario="service-pledges",
     ),
 )
 

@@ -95,6 +95,14 @@ class ClaimCluster:
         await asyncio.wait([self._running])
         self.leader = None
 
+    def depose(self) -> asyncio.Future[None]:
+        """Lets the controller continue without its Lease, and returns its task for the caller to cancel."""
+        assert self.leader is not None, "it has started"
+        assert self._running is not None
+        self.leader.manager.still_leads = lambda: asyncio.sleep(0, result=False)
+        self.leader = None
+        return self._running
+
     def polling(self) -> Polling:
         """Returns a new `Polling` for one wait."""
         return Polling(lambda: self.leader)

@@ -11,7 +11,8 @@ import ast
 import inspect
 import re
 import textwrap
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from copy import deepcopy
 from dataclasses import dataclass
 from pathlib import Path
@@ -49,6 +50,18 @@ class Mutation:
         module = compile(tree, function.__code__.co_filename, "exec", annotations.compiler_flag)
         codes = (part for part in module.co_consts if isinstance(part, CodeType))
         (function.__code__,) = [code for code in codes if code.co_name != "__annotate__"]  # of Python 3.14
+
+    @contextmanager
+    def applied(self) -> Iterator[None]:
+        """Change the function only while the context is open."""
+        function = _plain(self.function)
+        code = function.__code__
+        self.apply()
+        try:
+            yield
+        finally:
+            function.__code__ = code
+            del _changed[function]
 
     def check(self) -> None:
         """

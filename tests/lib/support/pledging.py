@@ -13,16 +13,22 @@ from simulations.testbeds.hosts.processes import Daemon, DaemonPlan, HttpError
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import NAMESPACE, install
 from support.balancing import ServiceCluster, serving_services
+from weaveipam.controller.pools.spec import address_set, texts_of
+from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NODES, Client, ExistsError
-from weaveipam.kube.service_ledger import NAME, PLEDGE, Ledger
+from weaveipam.kube.service_ledger import NAME, Ledger
 
 POOL = "lan"
 ADDRESSES = [f"192.0.2.{last}" for last in range(10, 18)]
+RANGE = f"{ADDRESSES[0]}-{ADDRESSES[-1]}"
 
 
 class PodDaemon(Daemon):
     """A daemon that sees the files of a service account, in a mount namespace of its own. Needs root."""
+
+    sources: Path | None = None
+    """The sources of an earlier release to run instead."""
 
     def __init__(self, plan: DaemonPlan, account: Path, port: str) -> None:
         super().__init__(plan)
@@ -33,7 +39,8 @@ class PodDaemon(Daemon):
     def start(self) -> None:
         """Starts the daemon with `--kubernetes` in its mount namespace."""
         self.plan.directory.mkdir(parents=True, exist_ok=True)
-        self._process = self.launch([*self._prefix, *self.plan.command(), "--kubernetes"], self.log)
+        release = ["env", "-C", str(self.sources)] if self.sources else []  # Python looks there first
+        self._process = self.launch([*self._prefix, *release, *self.plan.command(), "--kubernetes"], self.log)
 
     def allocate(self, key: str, address: str) -> str:
         """Requests an address for another client than a Service. Returns why that failed, or nothing."""
@@ -51,20 +58,45 @@ class Lan:
     cluster: ServiceCluster
     daemons: Sequence[PodDaemon]
     relay: Relay
+    pledgers: Sequence[Pledger]
 
     async def ledger(self) -> Ledger:
         """The ledger as it is now."""
         return Ledger.of(await self.cluster.client.get(CONFIG_MAPS, NAME, NAMESPACE))
 
-    def owned_by(self, daemon: Daemon) -> list[str]:
+    async def pledged(self) -> list[str]:
+        """The ranges that all daemons have pledged, according to the ledger."""
+        return texts_of(Pledges.read(await self.ledger()).common_to(self.pledgers))
+
+    async def until_pledged(self, *ranges: str) -> None:
+        """Waits until the ledger shows that all daemons have pledged exactly these ranges."""
+        polling = self.cluster.polling()
+        while (pledged := await self.pledged()) != texts_of(address_set(ranges)):
+            await polling.pause(pledged, await self.ledger(), self.cluster.reports[-10:])
+
+    def states(self) -> set[str]:
+        """The states of the members, according to the first daemon."""
+        return {member["state"] for member in self.daemons[0].ask("GET", "/v1/members")}
+
+    def change_pool(self, **settings: object) -> None:
+        """Changes the pool through the first daemon."""
+        self.daemons[0].ask("PATCH", f"/v1/pools/{POOL}", settings)
+
+    def owned_by(self, daemon: Daemon, addresses: Sequence[str] = ADDRESSES) -> list[str]:
         """The addresses of the pool that a daemon owns, according to the first one."""
-        owners = {text: self.daemons[0].ask("GET", f"/v1/lookup/{text}") for text in ADDRESSES}
+        owners = {text: self.daemons[0].ask("GET", f"/v1/lookup/{text}") for text in addresses}
         return [text for text, found in owners.items() if found["owner"] == daemon.name]
 
 
 @asynccontextmanager
-async def pledging(kubeconfig: Path, names: str, folder: Path, namespace: str) -> AsyncIterator[Lan]:
-    """Starts a daemon for each letter and the controller, and waits for the pledges of all daemons."""
+async def pledging(
+    kubeconfig: Path, names: str, folder: Path, namespace: str, sources: Path | None = None
+) -> AsyncIterator[Lan]:
+    """
+    Starts a daemon for each letter and the controller, and waits for the pledges of all daemons.
+
+    The daemons run the release in `sources`, if that is set.
+    """
     access, account = from_kubeconfig([kubeconfig]), folder / "account"
     account.mkdir()
     async with Client(access) as admin:
@@ -80,16 +112,16 @@ async def pledging(kubeconfig: Path, names: str, folder: Path, namespace: str) -
             stack.enter_context(PodDaemon(it, account, access.server.rpartition(":")[2])) for it in plans
         ]
         for daemon in daemons:
+            daemon.sources = sources
             daemon.start()
         for daemon in daemons:
             daemon.wait_ready()
         async with serving_services(kubeconfig, daemons[0], namespace) as cluster:
-            lan, polling = Lan(cluster, daemons, relay), cluster.polling()
-            table = {"name": POOL, "ranges": f"{ADDRESSES[0]}-{ADDRESSES[-1]}", "services": "local"}
-            daemons[0].ask("POST", "/v1/pools", table)
+            statuses = [daemon.ask("GET", "/v1/status") for daemon in daemons]
+            lan = Lan(cluster, daemons, relay, [Pledger.of(it["name"], it["incarnation"]) for it in statuses])
+            daemons[0].ask("POST", "/v1/pools", {"name": POOL, "ranges": RANGE, "services": "local"})
             try:
-                while sum(key.startswith(PLEDGE) for key in (await lan.ledger()).data) < len(names):
-                    await polling.pause(daemons[0].log_tail())
+                await lan.until_pledged(RANGE)
                 yield lan
             finally:
                 await cluster.client.delete(CONFIG_MAPS, NAME, NAMESPACE)

@@ -136,6 +136,15 @@ class Restored(TypedDict):
     """The members that did not respond, or that run an earlier release."""
 
 
+class Pledge(Identity):
+    """A member's promise to serve only the Service controller from some ranges."""
+
+    ranges: list[str]
+    """The ranges of the Service pools. Empty if the member runs outside Kubernetes."""
+    shared: list[str]
+    """The pools that the promise excludes, because other clients use them or have requested them."""
+
+
 class PoolShare(Identity):
     """The addresses of a pool that one member owns."""
 

@@ -82,8 +82,6 @@ class ServiceAllocator:
         self._pool_syncs = controller.queue(self._sync_pools)
         self._pool_syncs.add(None)
         controller.every(RETRY_S, self._retry)
-        controller.every(RESYNC_S, self._ledger.forget_members)
-        self._narrow_pledges_soon = controller.every(RESYNC_S, self._ledger.narrow_pledges, at_start=True)
         controller.watch_pools(self._pools_changed)
 
     @property
@@ -241,6 +239,7 @@ class ServiceAllocator:
         }
         if before and before != self._members:
             self._resyncs.add_after(None, RETRY_S)
+            self._ledger.update_pledges_soon()
 
     def _enqueue_unallocated(self) -> None:
         """Requeues the Services that have an address which no daemon has allocated."""
@@ -256,8 +255,6 @@ class ServiceAllocator:
         self._pool_syncs.add(None)
 
     def _pools_changed(self, names: Collection[str]) -> None:
-        if names:
-            self._narrow_pledges_soon()
         if any(map(self._allocations.depends_on, names)):
             self._pool_syncs.add_after(None, POOL_SYNC_DELAY_S)
 

@@ -95,6 +95,7 @@ from weaveipam.core.protocol.requests.membership import (
     Stay,
 )
 from weaveipam.core.protocol.requests.network import ReportNetwork
+from weaveipam.core.protocol.requests.pledges import GetPledge, OpenServicePools
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, GetPools
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
@@ -296,6 +297,9 @@ class Node:
             case ReportNetwork():
                 self._local.inspections.store_report(request)
                 steps = [Reply(request_id, Check(request.network.findings))]
+            case OpenServicePools():
+                self._local.service_guard.open(request.names)
+                steps = [Reply(request_id, self._queries.respond(GetPledge(), now))]
             case GetReport():
                 steps = self._serve_member(request_id, request, now)
             case Leave() | Stay():

@@ -33,6 +33,7 @@ from weaveipam.core.protocol.requests.membership import (
     LeaveProgress,
     RemovePeers,
 )
+from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.pools import GetNetworks, GetPools, Networks, PoolList, PoolPage
 from weaveipam.core.protocol.requests.remote import GetReplicas, GetReport, MemberReport
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
@@ -155,10 +156,18 @@ class Queries:
                 return self._decision_view(query, now)
             case GetReplicas():
                 return list_replicas(self._local, query)
+            case GetPledge():
+                return self._pledge(query)
             case GetRing():
                 return views.ring_view(self._local, query)
             case Lookup():
                 return views.lookup(self._local, self._me, query, now)
+
+    def _pledge(self, query: GetPledge) -> Pledge | Refusal:
+        number = self._decisions.acceptor.state.config.number
+        if number < query.number:
+            return Refusal(Reason.NOT_READY, f"{self._me.name} has not applied decision {query.number} yet")
+        return self._local.service_guard.pledge(self._local.pools, number)
 
     def _networks(self, only: str | None) -> Networks:
         config = self._decisions.acceptor.state.config

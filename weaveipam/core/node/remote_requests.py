@@ -35,6 +35,7 @@ from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.history import GetHistory, History, HistoryRead, ReadHistory
+from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     ClaimResults,
@@ -163,7 +164,9 @@ class RemoteRequests:
         if inquiry is None or inquiry.awaiting_reply[response.request] != sender:
             return []
         del inquiry.awaiting_reply[response.request]
-        content: MemberReply | None = response.refused or response.replicas or response.claims
+        content: MemberReply | None = (
+            response.refused or response.replicas or response.claims or response.pledge
+        )
         content = content or response.allocations or response.released or response.report or response.history
         if content is None:
             content = Refused(Reason.INVALID.value, f"{sender.name} runs another release. Upgrade it.")
@@ -232,7 +235,9 @@ class RemoteRequests:
             return self._claim(
                 ClaimsRequested(message.claims, header.sender, message.request, header.endpoint)
             )
-        request = message.replicas or message.allocations or message.release or message.report
+        request = (
+            message.replicas or message.allocations or message.release or message.report or message.pledge
+        )
         if request is None:
             refused = Refused(
                 Reason.INVALID.value, f"{self._local.me.name} has an earlier release. Upgrade it."
@@ -353,24 +358,11 @@ class RemoteRequests:
         member = as_identity(peer, self._members)
         if member is None or not member.present:
             return []
-        match request:
-            case GetAllocations():
-                message = RemoteRequest(number, allocations=request)
-            case Release():
-                message = RemoteRequest(number, release=request)
-            case GetReport():
-                message = RemoteRequest(number, report=request)
-            case GetHistory():
-                if peer == self._local.me:
-                    return [self._read_history(request, number, None)]
-                message = RemoteRequest(number, history=request)
-            case GetReplicas():
-                message = RemoteRequest(number, replicas=request)
-            case Claims():
-                if peer == self._local.me:
-                    return self._claim(ClaimsRequested(request, peer, number, None))
-                message = RemoteRequest(number, claims=request)
-        return [SendMessage(member.endpoint, message)]
+        if peer == self._local.me and isinstance(request, GetHistory):
+            return [self._read_history(request, number, None)]
+        if peer == self._local.me and isinstance(request, Claims):
+            return self._claim(ClaimsRequested(request, peer, number, None))
+        return [SendMessage(member.endpoint, _wrap_request(number, request))]
 
     def _read_history(self, query: GetHistory, number: int, asker: Endpoint | None) -> ReadHistory:
         return ReadHistory(query, present_entries(self._local.allocations, query), number, asker)
@@ -437,7 +429,7 @@ class RemoteRequests:
             step for step in steps if not (isinstance(step, Reply) and step.request_id == LOCAL_REQUEST_ID)
         ]
         match response:
-            case Allocations() | Released() | MemberReport() | RecordPage():
+            case Allocations() | Released() | MemberReport() | RecordPage() | Pledge():
                 return others, response
             case Refusal(reason, detail):
                 return others, Refused(reason.value, detail)
@@ -449,6 +441,24 @@ def _names_in(request: MemberRequest) -> Place | None:
     """Returns the ring and range that a request asks for if they are all name addresses, or else None."""
     place = request.place if isinstance(request, GetAllocations) else None
     return place if place is not None and place[0].family is Family.V6 and NAMES.covers(place[1]) else None
+
+
+def _wrap_request(number: int, request: MemberRequest) -> RemoteRequest:
+    match request:
+        case GetAllocations():
+            return RemoteRequest(number, allocations=request)
+        case Release():
+            return RemoteRequest(number, release=request)
+        case GetReport():
+            return RemoteRequest(number, report=request)
+        case GetHistory():
+            return RemoteRequest(number, history=request)
+        case GetReplicas():
+            return RemoteRequest(number, replicas=request)
+        case Claims():
+            return RemoteRequest(number, claims=request)
+        case GetPledge():
+            return RemoteRequest(number, pledge=request)
 
 
 def _wrap_reply(number: int, content: MemberReply) -> RemoteResponse:
@@ -465,5 +475,7 @@ def _wrap_reply(number: int, content: MemberReply) -> RemoteResponse:
             return RemoteResponse(number, replicas=content)
         case ClaimResults():
             return RemoteResponse(number, claims=content)
+        case Pledge():
+            return RemoteResponse(number, pledge=content)
         case Refused():
             return RemoteResponse(number, refused=content)

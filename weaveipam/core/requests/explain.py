@@ -185,12 +185,12 @@ def why_service_pool_unavailable(local: LocalState, query: AddressQuery, request
     Returns a `Refusal` if a query includes a Service pool that other clients may not use yet, or None.
 
     Before a client other than the Service controller can use such a pool, the daemon must register the pool
-    as shared with the API server. `request.shared_pools` lists the pools for which it has done so.
+    as shared with the API server (see `state.service_guard`).
     """
-    if request.shared_pools is None or request.dry_run or MANAGED_BY_SERVICES in request.labels:
+    if request.dry_run or MANAGED_BY_SERVICES in request.labels:
         return None
     for name in (pool_slice.pool for pool_slice in query.slices):
-        if name in local.pools.for_services and name not in request.shared_pools:
+        if name in local.pools.for_services and not local.service_guard.admit(name):
             detail = (
                 f"only Services have used pool {name} so far, so its first other use needs the API server"
             )

@@ -62,6 +62,7 @@ from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.reuse_order import ReuseOrder
 from weaveipam.core.state.rings import RingChange, Rings, combine
+from weaveipam.core.state.service_guard import ServiceGuard
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.trust import TrustFilter
 
@@ -87,6 +88,7 @@ class LocalState:
         self.loans = LentAddresses()
         """The addresses that this daemon owns, but that are in use on other daemons and so are not free."""
         self.foreign = ForeignAllocations(me, self.allocations)
+        self.service_guard = ServiceGuard(self.allocations, is_enabled=settings.guards_service_pools)
         self.names = NameStore()
         """The records of the names that are in use in the cluster, if this daemon is an elector."""
         self.lost_names = LostNames()
@@ -165,6 +167,7 @@ class LocalState:
         for record in allocation_records:
             self.allocations.add(record.allocation, record.boot, record.containers)
         self.allocations.marks.restore(allocation_records, self.me)
+        self.service_guard.restore(self.pools)
         for lent in (record for record in records if isinstance(record, Lent)):
             self.loans.add_or_extend(lent, now + self.settings.unrenewed_loan_s)
         self._fill_spaces()

@@ -109,6 +109,8 @@ class AllocationSettings:
     """The last known labels of this host's Kubernetes Node object. They override `node_labels`."""
     pod_cidrs: tuple[tuple[Family, Range], ...] = ()
     """The last known `podCIDRs` of this host's Kubernetes Node object."""
+    guards_service_pools: bool = False
+    """Whether other clients need the API server's consent to use a Service pool. See `service_guard`."""
     clock_offset_s: float | None = None
     """
     The Unix time at which the monotonic clock was 0, or None if unknown. Used only to timestamp idle names.

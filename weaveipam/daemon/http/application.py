@@ -51,6 +51,7 @@ from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
+from weaveipam.daemon.http.pledges import routes as pledge_routes
 from weaveipam.daemon.http.pool_guard import enforce_scope
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
@@ -174,6 +175,7 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
         *cluster_routes(ask),
         *release_routes(ask),
         *backup_routes(ask),
+        *pledge_routes(ask),
         *routing_routes(ask),
         *event_routes(),
         *change_routes(ask),

@@ -33,6 +33,7 @@ from weaveipam.core.protocol.requests.conflicts import (
 )
 from weaveipam.core.protocol.requests.history import History
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress
+from weaveipam.core.protocol.requests.pledges import Pledge
 from weaveipam.core.protocol.requests.pools import (
     NetworkChanged,
     Networks,
@@ -122,7 +123,15 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
             return _departure(response)
         case RoutingView():
             return without_version(_routing_view(response))
-        case MemberResponses() | MemberReport() | History() | ServicePools() | RecordPage() | ClaimResults():
+        case (
+            MemberResponses()
+            | MemberReport()
+            | History()
+            | ServicePools()
+            | RecordPage()
+            | ClaimResults()
+            | Pledge()
+        ):
             raise AssertionError("no route returns this response directly; its handler must convert it")
         case FormationStatus():
             names = [other.peer.name for other in response.unformed_peers]

@@ -529,6 +529,16 @@ _INTERNAL = {
         {"node": schema.DAEMON.with_description("The member, which may be down.").required(), **_MEMBERS},
         is_internal=True,
     ),
+    "collect_pledges": Operation(
+        "POST /v1/cluster/pledges",
+        list[responses.Pledge],
+        "Ask members which Service ranges they keep for the controller. The result omits the members that do"
+        " not respond, that are missing a decision, or that run an earlier release.",
+        _MEMBERS,
+        schema.PLEDGERS,
+        refusals=(404,),
+        is_internal=True,
+    ),
     "report_node": Operation(
         "POST /v1/announcements",
         responses.Announcements,

@@ -228,6 +228,10 @@ ELECTORS = Body(
     "ElectorsRequest",
     {"names": names("The daemons that stop being electors.", OWNER_CHARACTERS_MAX).required()},
 )
+PLEDGERS = Body(
+    "PledgesRequest",
+    {"names": names("The members to ask, or none for all.", OWNER_CHARACTERS_MAX).required()},
+)
 NEW_NETWORK = Body(
     "NewNetwork",
     {

@@ -17,12 +17,12 @@ from weaveipam.daemon.http.announcements import PollAnnouncements, without_kuber
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
 from weaveipam.daemon.kubernetes.check.checker import Checker
+from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.kubernetes.registration import keep_registered
-from weaveipam.daemon.kubernetes.service_pledge import ServicePledge
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -94,8 +94,8 @@ async def start_kubernetes(
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
     stack.callback(checker.close)
     metrics.count_findings = checker.counts
-    pledge = ServicePledge(client, ask)
-    metrics.allocate = pledge.allocate
+    ledger = LedgerWriter(client, config.name, ask)
+    metrics.allocate = ledger.allocate
     run_in_background(stack, pods.follow(), "pods of kubernetes")
     run_in_background(stack, services.follow(), "services of kubernetes")
 
@@ -108,13 +108,13 @@ async def start_kubernetes(
             "bootstrap": Bootstrap(client, config, ask, report, lambda: reloader.running.join).run(keys),
             "registration": keep_registered(client, last_uid, ask),
             "node": node.run(),
-            "service pledge": pledge.run(),
+            "service ledger": ledger.run(),
             "node events": report_wait_reason(client, config.name, ask),
         }
 
     def note_revision() -> None:
         services.note_revision()
-        pledge.wake()
+        ledger.wake()
 
     audit = AddressAudit(client, ask).run
     return KubernetesParts(pods, services.poll, findings, tasks, checker.find, note_revision, audit)

@@ -8,6 +8,7 @@ from typing import TypeAlias
 from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.history import GetHistory, History
+from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.remote import (
     ClaimResults,
     Claims,
@@ -35,6 +36,7 @@ class RemoteRequest:
     history: GetHistory | None = None
     replicas: GetReplicas | None = None
     claims: Claims | None = None
+    pledge: GetPledge | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +51,7 @@ class RemoteResponse:
     history: History | None = None
     replicas: RecordPage | None = None
     claims: ClaimResults | None = None
+    pledge: Pledge | None = None
 
 
 RemoteMessage: TypeAlias = RemoteRequest | RemoteResponse

@@ -20,6 +20,7 @@ from weaveipam.core.protocol.requests import (
     history,
     membership,
     network,
+    pledges,
     pools,
     remote,
     routing,
@@ -45,6 +46,7 @@ Query: TypeAlias = (
     | status.GetFormationStatus
     | remote.GetReport
     | remote.GetReplicas
+    | pledges.GetPledge
 )
 """The read-only requests."""
 
@@ -65,6 +67,7 @@ Request: TypeAlias = (
     | remote.AskMembers
     | remote.ClaimsDone
     | history.HistoryRead
+    | pledges.OpenServicePools
     | Query
 )
 
@@ -108,6 +111,7 @@ Response: TypeAlias = (
     | RecordPage
     | remote.ClaimResults
     | history.History
+    | pledges.Pledge
 )
 
 

@@ -219,8 +219,6 @@ class Allocate:
 
     The caller then waits until their routes exist.
     """
-    shared_pools: frozenset[str] | None = None
-    """The Service pools in which clients other than Services may get new addresses, or None for all."""
     restoring: bool = False
     """Whether this restores a backup. If so, holds (see `holds`), `disabled` and `node_limit` are ignored."""
 

@@ -20,6 +20,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
+from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge
 from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.values import Endpoint, MemberState, RingId
 
@@ -132,12 +133,12 @@ class ClaimsDone:
     results: ClaimResults
 
 
-QuickRequest: TypeAlias = GetAllocations | Release | GetReport | GetReplicas
+QuickRequest: TypeAlias = GetAllocations | Release | GetReport | GetReplicas | GetPledge
 """The member requests that a node can serve from memory."""
 MemberRequest: TypeAlias = QuickRequest | GetHistory | Claims
 """The requests that one member can send to another."""
 MemberReply: TypeAlias = (
-    "Allocations | Released | MemberReport | History | RecordPage | ClaimResults | Refused"
+    "Allocations | Released | MemberReport | History | RecordPage | ClaimResults | Pledge | Refused"
 )
 """The responses to a `MemberRequest`."""
 

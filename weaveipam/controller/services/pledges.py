@@ -1,0 +1,113 @@
+"""
+The pledges in the ledger, which record the Service ranges that each daemon has promised to the controller.
+
+Nearly all daemons pledge the same ranges, so the ledger stores a group of daemons for each list of ranges:
+
+- `ranges.DIGEST` has the ranges.
+- `pledge.GROUP` has their digest.
+- `members.GROUP` has a fingerprint of each identity in the group, which takes 9 bytes.
+
+COMPAT(0.5.0, stored): a daemon of that release writes its own key `pledge.NAME.INCARNATION`, which takes
+precedence over the groups. A controller of that release treats `pledge.GROUP` like such a key, so it still
+removes the ranges of other pools from a group, and deletes the group after a downgrade.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from base64 import b64encode
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from functools import reduce
+from typing import NamedTuple
+
+from weaveipam.controller.pools.spec import AddressSet, address_set, intersection_of, texts_of, without
+from weaveipam.kube.service_ledger import WITHDRAWN, Ledger, digest_of
+
+PLEDGE, RANGES, MEMBERS = "pledge.", "ranges.", "members."
+_NAME_CHARACTERS_MAX = 200
+"""The length to which daemon names are truncated, so that a key stays within the limit of 253 characters."""
+
+
+class Pledger(NamedTuple):
+    """A daemon's identity, and the two ways in which the ledger can refer to it."""
+
+    name: str
+    key: str
+    fingerprint: str
+
+    @classmethod
+    def of(cls, name: str, incarnation: str) -> Pledger:
+        """Returns the pledger for an identity. `incarnation` has 16 hexadecimal digits."""
+        key = f"{PLEDGE}{name[:_NAME_CHARACTERS_MAX]}.{incarnation}"
+        return cls(name, key, _fingerprint(key))
+
+
+def _fingerprint(key: str) -> str:
+    return b64encode(hashlib.blake2b(key.encode(), digest_size=6).digest()).decode()
+
+
+@dataclass
+class Pledges:
+    """An editable copy of the ledger's pledges."""
+
+    ranges: dict[str, str]
+    """The space-separated ranges of each pledge, by `Pledger.fingerprint` or `Pledger.key`."""
+
+    @classmethod
+    def read(cls, ledger: Ledger) -> Pledges:
+        """Returns the pledges in a ledger, without the withdrawn ranges."""
+        data = ledger.data
+        ranges: dict[str, str] = {}
+        for key in (key for key in data if key.startswith(PLEDGE)):
+            members = data.get(MEMBERS + key.removeprefix(PLEDGE), key)
+            ranges |= dict.fromkeys(members.split(), data.get(RANGES + data[key], ""))
+        for key in [key for key in ranges if key.startswith(PLEDGE)]:
+            ranges.pop(_fingerprint(key), None)
+        return cls(ranges).without(address_set(ledger.withdrawn))
+
+    def changes_to(self, ledger: Ledger) -> dict[str, str | None]:
+        """Returns the merge patch that replaces the pledges and withdrawals in a ledger. It may be empty."""
+        digests = {text: digest_of(text) for text in set(self.ranges.values())}
+        entries: dict[str, str | None] = {RANGES + digest: text for text, digest in digests.items()}
+        groups: dict[str, list[str]] = {}
+        for holder, text in self.ranges.items():
+            if holder.startswith(PLEDGE):
+                entries[holder] = digests[text]
+            else:
+                groups.setdefault(digests[text], []).append(holder)
+        for digest, members in groups.items():
+            entries |= {PLEDGE + digest: digest, MEMBERS + digest: " ".join(sorted(members))}
+        outdated = (key for key in ledger.data if key.startswith((PLEDGE, RANGES, MEMBERS, WITHDRAWN)))
+        entries = dict.fromkeys(outdated) | entries
+        return {key: value for key, value in entries.items() if value != ledger.data.get(key)}
+
+    def put(self, pledger: Pledger, ranges: Iterable[str]) -> None:
+        """Replaces a daemon's pledge."""
+        self.ranges.pop(pledger.key, None)
+        self.ranges.pop(pledger.fingerprint, None)
+        if text := " ".join(ranges):
+            self.ranges[pledger.fingerprint] = text
+
+    def without(self, addresses: AddressSet) -> Pledges:
+        """Returns a copy in which no pledge includes these addresses."""
+        remaining = {
+            text: " ".join(texts_of(without(pledged, addresses)))
+            for text in set(self.ranges.values())
+            if intersection_of(pledged := address_set(text.split()), addresses)
+        }
+        return Pledges({holder: remaining.get(text, text) for holder, text in self.ranges.items()})
+
+    def common_to(self, pledgers: Iterable[Pledger]) -> AddressSet:
+        """Returns the addresses that all these daemons have pledged, or none if there is no daemon."""
+        pledged = [address_set(text.split()) for text in set(map(self._of, pledgers))]
+        return reduce(intersection_of, pledged) if pledged else {}
+
+    def lacking(self, pledgers: Collection[Pledger], addresses: AddressSet) -> list[Pledger]:
+        """Returns the daemons that have not pledged all these addresses."""
+        texts = set(map(self._of, pledgers))
+        incomplete = {text for text in texts if without(addresses, address_set(text.split()))}
+        return [pledger for pledger in pledgers if self._of(pledger) in incomplete]
+
+    def _of(self, pledger: Pledger) -> str:
+        return self.ranges.get(pledger.key, self.ranges.get(pledger.fingerprint, ""))

@@ -22,7 +22,7 @@ from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.kubernetes.registration import keep_registered
+from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -106,7 +106,7 @@ async def start_kubernetes(
         return {
             **({"keys of kubernetes": keys.follow(client, ask)} if keys else {}),
             "bootstrap": Bootstrap(client, config, ask, report, lambda: reloader.running.join).run(keys),
-            "registration": keep_registered(client, last_uid, ask),
+            "registration": Registration(client, ask).run(last_uid),
             "node": node.run(),
             "service ledger": ledger.run(),
             "node events": report_wait_reason(client, config.name, ask),

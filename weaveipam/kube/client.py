@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 import re
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -343,9 +344,10 @@ class Client:
                         wait_s = response.headers.get("Retry-After", "")
                     if not wait_s.isdecimal() or isinstance(error, GoneError):
                         raise error
-                    # The server has not processed the request, and has specified when to retry.
+                    # The server has not processed the request, and has specified when to retry. The
+                    # jitter keeps the nodes that it has rejected together from returning together.
                     busy_error = error
-                    await asyncio.sleep(max(1, int(wait_s)))
+                    await asyncio.sleep(max(1, int(wait_s)) + random.random() / 2)
         except TimeoutError:
             raise busy_error or ApiUnreachableError(
                 f"{description}: no response within {self._timeout_s:g} s"

@@ -192,7 +192,7 @@ def test_a_member_fills_in_a_lost_object_and_looks_for_others_when_alone() -> No
 
 def test_an_api_server_that_is_away_is_asked_less_and_less() -> None:
     """
-    While the API server is down, a member backs off to one minute.
+    While the API server is down, a member backs off to one minute, less a random jitter.
 
     A daemon without a cluster polls more.
     """
@@ -208,7 +208,8 @@ def test_an_api_server_that_is_away_is_asked_less_and_less() -> None:
         assert isinstance(pause, Pause)
         pauses.append(pause.seconds)
 
-    assert [RETRY_S, REVIEW_S] == pauses
+    for pause_s, longest_s in zip(pauses, (RETRY_S, REVIEW_S), strict=True):
+        assert longest_s / 2 <= pause_s < longest_s
 
 
 def test_a_failure_is_followed_by_a_pause() -> None:

@@ -94,6 +94,8 @@ class Bootstrap:
                 continue
             step = self._formation.next_step(node)
             await self._update_peers(node)
+            if keys is not None:
+                keys.listed_count = len(self._formation.agents)
             if isinstance(step, Pause):
                 await self._update_wait_reason(node)
                 await asyncio.sleep(step.seconds)

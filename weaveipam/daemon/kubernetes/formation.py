@@ -223,11 +223,12 @@ class FormationPlanner:
         self._counted_at = self._now
 
     def failed(self, why: str) -> None:
-        """Records an API server error, which delays the next step with exponential backoff."""
+        """Records an API server error, which delays the next step with exponential backoff and jitter."""
         self._failures = self._failures + 1 if self.last_error else 0
         self.last_error = why
         longest_s = RETRY_S if self.waiting_since < math.inf else REVIEW_S
-        self._retry_at = self._now + Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
+        pause_s = Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
+        self._retry_at = self._now + pause_s * self._rng.uniform(0.5, 1)
 
     def endpoints(self, node: FormationStatus) -> tuple[Endpoint, ...]:
         """Returns the peers that the node should contact to find a cluster. Empty if none are listed."""

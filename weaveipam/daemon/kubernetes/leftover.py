@@ -24,7 +24,6 @@ from weaveipam.config.config import Config
 from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.records import Born, Left, Record
-from weaveipam.core.retry import Retry
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.identity import identity_record
 from weaveipam.daemon.kubernetes.formation import PAUSE_S, RETRY_S, REVIEW_S
@@ -37,6 +36,7 @@ from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NAMESPACES, NODES, ApiError, Client, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
+from weaveipam.system.clock import Backoff
 
 UNKNOWN_ORIGIN_S = 30.0
 """Seconds to wait for an unreachable API server if the origin of the state is unknown."""
@@ -120,7 +120,7 @@ class LeftoverCheck:
         The state is also kept if the API server has not responded at all after `timeout_s`. `on_wait` is
         called with the reason for each wait.
         """
-        retry, give_up_at = Retry(PAUSE_S / 4, pause_max_s), time.monotonic() + timeout_s
+        backoff, give_up_at = Backoff(PAUSE_S / 4, pause_max_s), time.monotonic() + timeout_s
         async with Client(self._access) as client:
             while not set_aside.is_requested(self._data_dir):
                 try:
@@ -134,8 +134,7 @@ class LeftoverCheck:
                 if verdict.action in {Action.KEEP, Action.SET_ASIDE}:
                     return verdict.reason
                 on_wait(verdict.reason)
-                await asyncio.sleep(retry.pause_s)
-                retry.slow_down()
+                await asyncio.sleep(backoff.next_s())
         return set_aside.REQUESTED
 
     async def _evaluate(self, client: Client) -> Verdict:

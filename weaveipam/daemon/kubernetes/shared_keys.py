@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import random
 from collections.abc import Callable, Sequence
 
 from weaveipam.config.config import Config
@@ -57,6 +58,8 @@ class SharedKeys:
         self._last_error = ""
         """The class name of the error from the last read of the Secret, or "" if the read succeeded."""
         self._is_read_due = False
+        self.listed_count = 0
+        """The number of daemons that the API server lists. The more there are, the less often each polls."""
         self._read_s = PAUSE_S if config.preset == "test" else READ_S
         # With these options, the cluster may have been formed on hosts outside Kubernetes.
         has_cluster_options = bool(config.join) or config.options["init"].source != "default"
@@ -122,7 +125,8 @@ class SharedKeys:
                 )
                 if member is not None and (is_permanently_denied or not self._last_error):
                     last_read_at = member.now
-            await asyncio.sleep(max(retry.pause_s, node.others_alive / POLLS_PER_S if node else 0))
+            daemons = max(self.listed_count, node.others_alive if node else 0)
+            await asyncio.sleep(max(retry.pause_s, daemons / POLLS_PER_S) * random.uniform(0.5, 1))
             retry.slow_down()
 
     async def sync_once(self, client: Client, ask: Ask, *, is_member: bool) -> None:

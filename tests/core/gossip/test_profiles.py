@@ -59,3 +59,19 @@ def test_a_restart(made: Cluster, content: bytes | None) -> None:
     made.run(20)
 
     assert {content or b"m"} == seen(made, "a")
+
+
+def test_only_changed_profiles_are_listed(made: Cluster) -> None:
+    """A member list with `after` has only the members with a new profile, unless a member has changed."""
+    first = made.answer("a", GetMembers())
+    assert () == made.answer("a", GetMembers(first.revision)).members
+
+    made.answer("b", SetProfile(b"new"))
+    made.run(1)
+    changes = made.answer("a", GetMembers(first.revision))
+    assert (True, [b"new"]) == (changes.is_partial, [view.profile for view in changes.members])
+
+    made.crash("c")
+    made.run(30)
+    complete = made.answer("a", GetMembers(changes.revision))
+    assert (False, len(NAMES)) == (complete.is_partial, len(complete.members))

@@ -15,6 +15,7 @@ publishes the new one with a higher version.
 from __future__ import annotations
 
 import math
+from collections import deque
 from hashlib import blake2b
 from random import Random
 from typing import NamedTuple, assert_never
@@ -70,6 +71,8 @@ class Profiles:
         """The cached fingerprint of each part, or None if the table has changed since they were computed."""
         self.revision = 0
         """A counter that changes whenever a profile or the state of a member changes."""
+        self._stored: deque[str] = deque(maxlen=1024)
+        """The member whose profile each of the latest revisions stored, since the members last changed."""
         self._quota_reset_at = -math.inf
         """When the counters for `PUSHES_MAX` and `RESPONSE_BYTES_MAX` are reset next."""
         self._pushes = self._response_bytes = 0
@@ -83,6 +86,12 @@ class Profiles:
         """Invalidates the fingerprints. Call it when a member has joined, gone, or changed its identity."""
         self._part_fingerprints = None
         self.revision += 1
+        self._stored.clear()
+
+    def changed_since(self, revision: int) -> set[str] | None:
+        """Returns the members with a new profile since a `revision`, or None if more may have changed."""
+        count = self.revision - revision
+        return {self._stored[-1 - age] for age in range(count)} if 0 <= count <= len(self._stored) else None
 
     def publish(self, content: bytes) -> list[SendMessage]:
         """Replaces this daemon's profile, and returns the messages that announce the change."""
@@ -159,6 +168,7 @@ class Profiles:
         self._entries[name] = _Entry(profile, crc32(name.encode()) % PARTS, fingerprint)
         self._part_fingerprints = None
         self.revision += 1
+        self._stored.append(name)
 
     def _present_entries(self) -> list[_Entry]:
         """Returns the entries of live or suspect members, and deletes those of unknown identities."""

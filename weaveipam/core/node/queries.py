@@ -124,7 +124,7 @@ class Queries:
             case GetFormationStatus():
                 return self._forming(now)
             case GetMembers():
-                return self._members(now)
+                return self._members(query, now)
             case GetAllocations():
                 return self._lister.respond(query, now)
             case GetLeaveProgress():
@@ -468,10 +468,13 @@ class Queries:
         left_s = max(0.0, self._startup.alone_at - now)
         return f"waiting for members to respond; if none does, this daemon starts serving in {left_s:.1f} s"
 
-    def _members(self, now: float) -> MemberList:
-        sizes = self._local.rings.sizes()
-        table = self._gossip.members
-        rows = sorted((table.me, *table.all()), key=lambda member: member.peer)
+    def _members(self, query: GetMembers, now: float) -> MemberList:
+        table, profiles = self._gossip.members, self._gossip.profiles
+        roster = table.me, table.moves, self._local.trust.revision
+        names = profiles.changed_since(query.after[0]) if query.after and query.after[1] == roster else None
+        sizes = self._local.rings.sizes() if names is None else {}
+        listed = (table.me, *table.all()) if names is None else filter(None, map(table.get, names))
+        rows = sorted(listed, key=lambda member: member.peer)
         return MemberList(
             tuple(
                 MemberView(
@@ -483,9 +486,11 @@ class Queries:
                     row.peer == self._me,
                     self._local.trust.is_removed(row.peer),
                     self._local.trust.is_closed(row.peer),
-                    self._gossip.profiles.of(row.peer),
+                    profiles.of(row.peer),
                 )
                 for row in rows
             ),
             self._decisions.acceptor.state.config.removed,
+            (profiles.revision, roster),
+            is_partial=names is not None,
         )

@@ -85,6 +85,11 @@ class TrustFilter:
         """Returns whether to accept decisions and owners from a sender, even those that it merely relays."""
         return RULES.learns_from(sender, self._excluded)
 
+    @property
+    def revision(self) -> object:
+        """A value that changes with the results of `is_closed` and `is_removed`."""
+        return self._closed, self._removed, self._fenced
+
     def is_closed(self, peer: Peer) -> bool:
         """Returns whether a decision has closed an identity, but its addresses have not been taken yet."""
         return peer in self._closed

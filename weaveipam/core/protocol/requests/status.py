@@ -32,6 +32,9 @@ class GetStatus:
 class GetMembers:
     """Lists the members that this daemon knows."""
 
+    after: tuple[int, object] | None = None
+    """The `revision` of an earlier response. If only profiles have changed since, the response is partial."""
+
 
 @dataclass(frozen=True, slots=True)
 class GetRing:
@@ -105,6 +108,10 @@ class MemberList:
     members: tuple[MemberView, ...]
     removed: tuple[Removal, ...] = ()
     """The decided removals, including those of members that gossip has forgotten."""
+    revision: tuple[int, object] | None = None
+    """An opaque value for `GetMembers.after`."""
+    is_partial: bool = False
+    """Whether `members` has only those whose profile has changed. Their `owned` is then 0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,13 +49,18 @@ class RoutesClient(Client):
         target = target_of("routes", "changes", pools=pools, after=after, wait_s=wait_s if after else None)
         return cast("responses.RoutingChanges", self._transport.ask("GET", target, waits_s=wait_s))
 
-    def announcements(self, after: str | None, wait_s: float) -> responses.Announcements:
-        """Returns which node announces each Service address. `after` and `wait_s` work as in `routes`."""
-        target = target_of("announcements", after=after, wait_s=wait_s)
+    def announcements(
+        self, after: str | None, wait_s: float, since: str | None = None
+    ) -> responses.Announcements:
+        """
+        Returns which node announces each Service address. `after` and `wait_s` work as in `routes`.
+
+        If `since` is the version of an earlier response, the daemon may return only the changes since then.
+        """
+        target = target_of("announcements", after=after, since=since, wait_s=wait_s)
         return cast("responses.Announcements", self._transport.ask("GET", target, waits_s=wait_s))
 
-    def report_profile(self, report: Document) -> responses.Announcements:
-        """Reports which addresses this node can announce, and returns the current announcements."""
-        return cast(
-            "responses.Announcements", self._transport.ask("POST", target_of("announcements"), report)
-        )
+    def report_profile(self, report: Document, since: str | None = None) -> responses.Announcements:
+        """Reports which addresses this node can announce, and returns what `announcements` would."""
+        target = target_of("announcements", since=since)
+        return cast("responses.Announcements", self._transport.ask("POST", target, report))

@@ -22,7 +22,7 @@ from pyroute2.netlink.rtnl import (
 
 from weaveipam.routing.netlink import HOST_LENGTHS, Entry, split_messages
 from weaveipam.routing.pod_links import may_be_gateway, may_be_route
-from weaveipam.routing.underlay import is_service_address
+from weaveipam.routing.underlay import DeviceAddress, decode_address, is_service_address
 
 _LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 _INDEX = struct.Struct("=4xi")
@@ -61,11 +61,11 @@ class LinkEvents(_Subscription):
     def __init__(self) -> None:
         super().__init__(_LINK_GROUPS)
 
-    def consume(self, devices: Collection[int]) -> bool:
+    def consume(self, devices: Collection[int], is_held: Callable[[DeviceAddress], bool]) -> bool:
         """
         Consumes the pending notifications, and returns whether any of them may affect `devices`.
 
-        Adding or renewing a Service address does not count.
+        A Service address counts only if it was removed although `is_held` is still true for it.
         """
         is_changed = False
         for change in self._drain():
@@ -73,8 +73,10 @@ class LinkEvents(_Subscription):
                 is_changed = True
                 continue
             kind, _, _, _, entry = change
-            if _INDEX.unpack_from(entry)[0] in devices:
-                is_changed |= kind != RTM_NEWADDR or not is_service_address(entry)
+            if kind in {RTM_NEWADDR, RTM_DELADDR} and is_service_address(entry):
+                is_changed |= kind == RTM_DELADDR and is_held(decode_address(entry))
+            elif _INDEX.unpack_from(entry)[0] in devices:
+                is_changed = True
         return is_changed
 
 

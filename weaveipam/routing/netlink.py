@@ -147,9 +147,11 @@ class Netlink(socket.socket):
             break
         return None
 
-    def change(self, requests: Sequence[Request]) -> list[OSError | None]:
+    def change(self, requests: Sequence[Request | bytes]) -> list[OSError | None]:
         """
         Applies changes in batches. Returns the error of each request, or None where it succeeded.
+
+        A request can also be the result of `encode_change`.
 
         Raises:
             OSError: the kernel does not respond.
@@ -158,7 +160,8 @@ class Netlink(socket.socket):
         for start in range(0, len(requests), _BATCH_MAX):
             first = self._sequence + 1
             batch = b"".join(
-                self._encode(request, NLM_F_ACK) for request in requests[start : start + _BATCH_MAX]
+                self._number(request if isinstance(request, bytes) else encode_change(request))
+                for request in requests[start : start + _BATCH_MAX]
             )
             self.send(batch)
             responses: dict[int, OSError | None] = {}
@@ -181,18 +184,14 @@ class Netlink(socket.socket):
             raise error
 
     def _encode(self, request: Request, flags: int) -> bytes:
+        return self._number(_encode(request, flags))
+
+    def _number(self, message: bytes) -> bytes:
+        """Returns a message with the next sequence number."""
         self._sequence += 1
-        message = _MESSAGES[request.kind]()
-        for name, value in request.fields.items():
-            message[name] = value
-        message["attrs"] = [list(attribute) for attribute in request.attributes]
-        message["header"]["type"] = request.kind
-        message["header"]["flags"] = NLM_F_REQUEST | flags | request.flags
-        message["header"]["sequence_number"] = self._sequence
-        message["header"]["pid"] = self.port
-        message.encode()
-        encoded = bytes(message.data)
-        return encoded + bytes(-len(encoded) % 4)
+        return (
+            HEADER.pack(*HEADER.unpack_from(message)[:3], self._sequence, self.port) + message[HEADER.size :]
+        )
 
     def _responses(self) -> Iterator[tuple[int, int, bytes]]:
         """Yields the type, flags and payload of each response to the latest request, and skips older ones."""
@@ -203,6 +202,23 @@ class Netlink(socket.socket):
 
     def _receive(self) -> Iterator[Entry]:
         return split_messages(self.recv(_RECEIVE_BYTES_MAX))
+
+
+def encode_change(request: Request) -> bytes:
+    """Encodes a request for `Netlink.change`, which is worthwhile if the request is sent repeatedly."""
+    return _encode(request, NLM_F_ACK)
+
+
+def _encode(request: Request, flags: int) -> bytes:
+    message = _MESSAGES[request.kind]()
+    for name, value in request.fields.items():
+        message[name] = value
+    message["attrs"] = [list(attribute) for attribute in request.attributes]
+    message["header"]["type"] = request.kind
+    message["header"]["flags"] = NLM_F_REQUEST | flags | request.flags
+    message.encode()
+    encoded = bytes(message.data)
+    return encoded + bytes(-len(encoded) % 4)
 
 
 def split_messages(data: bytes) -> Iterator[Entry]:

@@ -12,6 +12,7 @@ import os
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
 from typing import Any, NamedTuple, TypeAlias
 
@@ -129,7 +130,12 @@ def decode_address(entry: bytes) -> DeviceAddress:
     """Decodes a raw address entry."""
     _, length, _, _, device = IFADDR.unpack_from(entry)
     values = attributes(entry, IFADDR.size)
-    return DeviceAddress(ip_interface((values.get(_LOCAL) or values[_ADDRESS], length)), device)
+    return _device_address(values.get(_LOCAL) or values[_ADDRESS], length, device)
+
+
+@lru_cache(maxsize=1 << 12)  # a host can have thousands of Service addresses, which are read repeatedly
+def _device_address(packed: bytes, length: int, device: int) -> DeviceAddress:
+    return DeviceAddress(ip_interface((packed, length)), device)
 
 
 def address_request(kind: int, assigned: DeviceAddress, *more: tuple[str, Any], **fields: int) -> Request:

@@ -9,7 +9,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from weaveipam.daemon.http.announcements import routes
+from weaveipam.core.protocol.node_profile import NodeProfile
+from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, routes
 from weaveipam.daemon.http.application import convert_errors
 
 PATH = "/v1/announcements"
@@ -41,7 +42,49 @@ async def test_wrong_links(asker: Any) -> None:
     assert (400, True) == (response.status, "eth0" in (await response.json())["detail"])
 
 
-@pytest.mark.parametrize(("body", "status"), [("{}", 200), ("[", 400), ('{"gateways": ["x"]}', 400)])
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [
+        ("{}", 200),
+        ("[", 400),
+        ('{"gateways": ["x"]}', 400),
+        ("[]", 400),
+        ('{"held": [[]]}', 400),
+        ('{"held": ["x"]}', 400),
+    ],
+)
 async def test_reports(asker: Any, body: str, status: int) -> None:
     """A posted report is accepted only if it can be parsed."""
     assert status == (await asker.post(PATH, data=body)).status
+
+
+async def test_changes_are_optional(asker: Any) -> None:
+    """Both routes respond with changes if they know the version in `since`, and otherwise with everything."""
+    version = (await (await asker.get(PATH)).json())["version"]
+
+    for since, expected in ((version, version), ("unknown", None)):
+        for response in (
+            await asker.get(PATH, params={"since": since}),
+            await asker.post(PATH, params={"since": since}, data="{}"),
+        ):
+            assert expected == (await response.json())["since"]
+
+
+async def test_each_report_stands_alone() -> None:
+    """The held addresses of a report do not depend on earlier reports, even on rejected ones."""
+    reports = []
+
+    async def poll(report: NodeProfile | None, *_: object) -> bytes:
+        reports.append(report and sorted(map(str, report.held)))
+        return b"{}"
+
+    api = web.Application(middlewares=[convert_errors])
+    api.add_routes(routes())
+    api[ANNOUNCEMENTS] = poll
+    valid = [["10.0.0.1", "fd00::1"], ["10.0.0.2", "fd00::1"], [], ["10.0.0.1"]]
+    async with TestClient(TestServer(api)) as client:
+        for held in valid:
+            await client.post(PATH, json={"held": held})
+            await client.post(PATH, json={"held": ["10.0.0.9", "x"]})
+
+    assert valid == reports

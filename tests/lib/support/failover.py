@@ -22,7 +22,6 @@ from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
 from weaveipam.core.protocol.reports import Level
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
-from weaveipam.daemon.kubernetes.services.cache import Snapshot
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.kube.service_status import Announced
@@ -200,14 +199,18 @@ class Segment:
             )
             for service, address in self.addresses.items()
         ]
+        known, members = processes.election.results.services, processes.inputs.members
         processes.inputs = processes.inputs._replace(
-            snapshot=Snapshot(services),
+            services={service.name: service for service in services if service != known.get(service.name)},
             is_cordoned=name in self.cordoned,
-            members=self.cluster.answer(name, GetMembers()).members,
+            members=self.cluster.answer(name, GetMembers(members.revision if members else None)),
             pools=self.cluster.answer(name, GetServicePools()),
         )
         outcome = processes.election.step(processes.inputs, now)
-        processes.response, processes.elect_at = json.loads(outcome.response.body), outcome.wake_at
+        processes.response, processes.elect_at = (
+            json.loads(processes.election.table.encode()),
+            outcome.wake_at,
+        )
         self.elections += 1
         if outcome.profile is not None:
             self.cluster.ask(name, SetProfile(outcome.profile))

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from ipaddress import ip_address, ip_interface
+from random import Random
 from typing import Any
 
 import pytest
@@ -21,8 +22,10 @@ from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
+from weaveipam.routing.kernel_events import LinkEvents
+from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.address_holder import LOCAL_LIFETIME_S, SETTLING_S, AddressHolder
+from weaveipam.routing.services.address_holder import FULL_PASS_S, LOCAL_LIFETIME_S, SETTLING_S, AddressHolder
 from weaveipam.routing.services.addresses import add_request, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
@@ -61,8 +64,10 @@ class Node:
         self.namespace = namespace
         self.log = io.StringIO()
         self.calico: list[Detection] = []
+        self.reads_addresses = True
+        self._choices: dict[Address, Choice] = {}
         self.netlink = within(namespace, Netlink)
-        self._holder = AddressHolder(
+        self.holder = AddressHolder(
             RoutesConfig(**options), self.netlink, PlainLog("json", Level.INFO, self.log)
         )
 
@@ -76,11 +81,15 @@ class Node:
 
     def read_profile(self, now: float = 0.0) -> NodeProfile:
         """The report for the daemon."""
-        return within(self.namespace, lambda: self._holder.read_profile(now))
+        return within(
+            self.namespace, lambda: self.holder.read_profile(now, reads_addresses=self.reads_addresses)
+        )
 
     def take(self, *choices: Choice, now: float = 0.0) -> None:
         """Acts on the daemon's response to the last report."""
-        within(self.namespace, lambda: self._holder.reconcile(choices, now, self.calico))
+        before, self._choices = self._choices, {choice.address: choice for choice in choices}
+        changed = {address for address, _ in before.items() ^ self._choices.items()}
+        within(self.namespace, lambda: self.holder.reconcile(self._choices, changed, now, self.calico))
 
     def until(self, holds: Callable[[], object], *choices: Choice) -> None:
         """Turns of the loop, until a condition is true."""
@@ -144,6 +153,65 @@ def test_addresses_are_renewed_together(node: Node) -> None:
     node.reconcile(*choices)
 
     assert min(node.held().values()) > LOCAL_LIFETIME_S - 10
+
+
+def test_the_work_follows_the_change(node: Node) -> None:
+    """A change reconciles one address, and its notification does not make the loop read the others."""
+    choices = [local(f"172.30.0.{number}") for number in range(100, 200)]
+    node.reconcile(*choices)
+    count, node.reads_addresses = node.holder.reconciled, False
+    with within(node.namespace, LinkEvents) as events:
+        for wanted in (choices[1:], choices[1:], choices):
+            node.reconcile(*wanted)
+
+            assert {choice.address for choice in wanted} == node.read_profile().held
+            assert len(wanted) == len(node.held())
+            assert not events.consume((), node.holder.is_held)
+    node.reads_addresses = True
+    node.reconcile(*choices)
+
+    assert count + 2 == node.holder.reconciled
+
+
+@pytest.mark.parametrize("choice", [local(V4), local(V6), remote("198.51.100.7", 32)])
+def test_drift_is_repaired(node: Node, choice: Choice) -> None:
+    """An address that another program removes is noticed and added again, although no choice has changed."""
+    node.reconcile(choice)
+    (address,) = node.held()
+    with within(node.namespace, LinkEvents) as events:
+        ip(node.namespace, f"address del {address} dev {devices(node)[str(choice.address)]}")
+        assert events.consume((), node.holder.is_held)
+
+    node.reconcile(choice)
+
+    assert [address] == [*node.held()]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_changes_lead_where_full_passes_do(segments: Segments, node: Node, seed: int) -> None:
+    """A host that reconciles only the changes has the same addresses and profile as one that covers all."""
+    rng, choices = Random(seed), {}
+    node.read_profile()
+    node.reads_addresses = False
+    with closing(Node(segments.add("oracle", 0, 2))) as oracle:
+        for step in range(60):
+            address = rng.choice([V4, "172.30.0.201", V6, "198.51.100.7", "198.51.100.8"])
+            elsewhere = local(address)._replace(here=False, device=None)
+            choices[address] = rng.choice(
+                [
+                    *(local(address)._replace(length=length) for length in (None, 25)),
+                    *(remote(address, length) for length in (24, 32)),
+                    elsewhere._replace(reason=rng.choice(["NoNode", "NoEndpoints"])),
+                ]
+            )
+            choices.pop(rng.choice([*choices, "", "", ""]), None)
+
+            node.reconcile(*choices.values(), now=step)
+            oracle.reconcile(*choices.values(), now=step * FULL_PASS_S)
+
+            assert (devices(oracle), oracle.held().keys()) == (devices(node), node.held().keys())
+            assert oracle.read_profile().held == node.read_profile().held
+            assert oracle.holder.remote_prefixes() == node.holder.remote_prefixes()
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:

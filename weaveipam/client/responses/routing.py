@@ -188,4 +188,11 @@ class Announcements(TypedDict):
     Node addresses are omitted.
     """
     addresses: list[Announcement]
-    """One entry for each Service address."""
+    """One entry for each Service address or, if `since` is set, for each one that is new or has changed."""
+    since: str | None
+    """
+    The `since` of the request if `addresses` and `removed` are the changes since that version. Null if
+    `addresses` is complete, as it is when the daemon does not remember that version.
+    """
+    removed: list[str]
+    """The addresses that no Service has any more. Empty if `since` is null."""

@@ -10,103 +10,86 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import NamedTuple, TypeAlias
+from collections.abc import Awaitable, Callable
+from functools import partial
+from ipaddress import ip_address
+from typing import TypeAlias
 
 from aiohttp import web
 
-from weaveipam.client import responses
-from weaveipam.client.documents import is_outage
-from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_document
-from weaveipam.daemon.http.documents import without_version
+from weaveipam.core.protocol.node_profile import Address, NodeProfile, profile_from_document
+from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import add_version
 from weaveipam.errors import RequestError
 
-
-class EncodedResponse(NamedTuple):
-    """A serialized response, with the version that identifies its content."""
-
-    version: str
-    body: bytes
-    outages: Sequence[responses.Announcement] | None = None
-    """The Service addresses for which `is_outage` is true, or None if the addresses are unknown."""
-
-
-PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float], Awaitable[EncodedResponse]]
+PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float, str | None], Awaitable[bytes]]
 """
-A function that long-polls the announcements.
+A function that long-polls the announcements, and returns the body of the response.
 
 It takes the node profile from `weaveipam routes` (None keeps the previous profile), the version that the
-client already has, and a timeout in seconds. It returns when the version differs or the timeout expires.
+client already has, a timeout in seconds, and the argument for `AnnouncementTable.encode`. It returns when the
+version differs or the timeout expires.
 """
 ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
 """The application key for the source of announcements. If it is unset, the daemon reports no Services."""
 
 
+class _ReportParser:
+    """Parses reports. Each lists all addresses that the node holds, so only the difference is parsed."""
+
+    def __init__(self) -> None:
+        self._texts: frozenset[str] = frozenset()
+        self._held: frozenset[Address] = frozenset()
+
+    def parse(self, body: bytes) -> NodeProfile:
+        """Returns the profile in a report, or raises ValueError."""
+        document = json.loads(body)
+        try:
+            texts = frozenset(document.get("held", ()))
+        except (AttributeError, TypeError) as error:
+            raise ValueError(str(error)) from None
+        report = profile_from_document(document | {"held": texts - self._texts})
+        if texts != self._texts:
+            held = self._held.difference(map(ip_address, self._texts - texts)) | report.held
+            self._texts, self._held = texts, held
+        return report._replace(held=self._held)
+
+
 def routes() -> list[web.RouteDef]:
     """Returns the GET and POST routes for `/v1/announcements`."""
-    return routes_of(get_announcements=_get_announcements, report_node=_report_profile)
-
-
-def encoded_response(
-    name: str,
-    addresses: Sequence[responses.Announcement] | None = None,
-    members: str = "",
-    why: str = "",
-    in_use: Mapping[str, str] | None = None,
-    watched: Sequence[responses.WatchedLink] = (),
-    calico: Sequence[responses.CalicoDetection] = (),
-) -> EncodedResponse:
-    """
-    Serializes a response to `/v1/announcements`. `responses.Announcements` describes the fields.
-
-    `addresses` is None if the daemon does not know the Service addresses yet.
-    """
-    document: responses.Announcements = {
-        "version": "",
-        "name": name,
-        "known": addresses is not None,
-        "why": why,
-        "members": members,
-        "addresses": list(addresses or ()),
-        "in_use": dict(in_use or {}),
-        "watched": list(watched),
-        "calico": list(calico),
-    }
-    text = json.dumps(without_version(document))
-    outages = None if addresses is None else tuple(filter(is_outage, addresses))
-    return EncodedResponse(*add_version(text), outages)
+    return routes_of(
+        get_announcements=_get_announcements, report_node=partial(_report_profile, _ReportParser())
+    )
 
 
 async def _get_announcements(request: web.Request, query: Fields) -> web.Response:
     wait_s, links = query["wait"], query["links"]
-    return await _reply(request, None if links is None else NodeProfile(links), query["after"], wait_s)
+    report = None if links is None else NodeProfile(links)
+    return await _reply(request, report, query["after"], wait_s, query["since"])
 
 
-async def _report_profile(request: web.Request, _query: Fields) -> web.Response:
+async def _report_profile(parser: _ReportParser, request: web.Request, query: Fields) -> web.Response:
     try:
-        report = profile_from_document(json.loads(await request.read()))
+        report = parser.parse(await request.read())
     except (ValueError, RecursionError) as error:
         raise RequestError(f"the body is not a valid report from `weaveipam routes`: {error}") from None
-    return await _reply(request, report, None, 0)
+    return await _reply(request, report, None, 0, query["since"])
 
 
 async def _reply(
-    request: web.Request, report: NodeProfile | None, after: str | None, wait_s: float
+    request: web.Request, report: NodeProfile | None, after: str | None, wait_s: float, since: str | None
 ) -> web.Response:
-    response = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s)
-    return web.Response(body=response.body, content_type="application/json")
+    body = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s, since)
+    return web.Response(body=body, content_type="application/json")
 
 
 async def without_kubernetes(
-    _profile: NodeProfile | None, after: str | None, wait_s: float
-) -> EncodedResponse:
+    _profile: NodeProfile | None, after: str | None, wait_s: float, since: str | None
+) -> bytes:
     """Reports no Services. This is the `PollAnnouncements` of a daemon that runs outside Kubernetes."""
-    response = encoded_response(
-        "", [], why="this daemon runs without --kubernetes, so it has no information about Services"
-    )
-    if after == response.version:
+    why = "this daemon runs without --kubernetes, so it has no information about Services"
+    table = AnnouncementTable(Summary("", known=True, why=why))
+    if after == table.version:
         await asyncio.sleep(wait_s)
-    return response
+    return table.encode(since)

@@ -151,7 +151,7 @@ def problem(refusal: Refusal) -> responses.Refusal:
     return document
 
 
-def without_version(document: responses.RoutingView | responses.Announcements) -> dict[str, object]:
+def without_version(document: responses.RoutingView) -> dict[str, object]:
     """Returns a document without its `version` field, which `replies.add_version` computes from the rest."""
     return {name: value for name, value in document.items() if name != "version"}
 

@@ -393,7 +393,12 @@ _ROUTING = {
         "GET /v1/announcements",
         responses.Announcements,
         "Show which node announces each Service address. Every daemon reports the whole cluster.",
-        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_CHANGE, "links": parameters.LINKS},
+        {
+            "after": parameters.VERSION,
+            "wait": parameters.WAIT_FOR_CHANGE,
+            "since": parameters.SINCE_VERSION,
+            "links": parameters.LINKS,
+        },
     ),
 }
 _MEMBERSHIP = {
@@ -544,6 +549,7 @@ _INTERNAL = {
         responses.Announcements,
         "Report the node's interfaces and the results of its probes. The daemon publishes the report"
         " to all members.",
+        {"since": parameters.SINCE_VERSION},
         body=Body("NodeReport"),
         is_internal=True,
     ),

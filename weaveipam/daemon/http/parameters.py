@@ -77,6 +77,9 @@ DRAIN = flag(
 )
 POSITION = line("`last` from the previous response.")
 VERSION = text("`version` from the previous response. The request waits until it changes.")
+SINCE_VERSION = text(
+    "`version` from an earlier response. Asks for only the addresses that have changed since."
+)
 EVENT_ID = Field(
     "`last` from the previous response. Returns the events since then, even after a daemon restart.",
     {"type": "integer", "minimum": 0},

@@ -11,6 +11,9 @@ module uses the following terms:
 - The *node profile* reports this host's links and problems to the daemon, which bases its election on it.
 - A `Choice` is the result of the election for one address.
 - The host's *own* addresses are all addresses that are not Service addresses.
+
+A reconciliation covers only the addresses whose choice has changed, and those with work in progress. It
+covers all addresses if the kernel turns out to have something unexpected, and every `FULL_PASS_S`.
 """
 
 from __future__ import annotations
@@ -19,21 +22,22 @@ import errno
 import math
 import socket
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from ipaddress import ip_interface
+from ipaddress import ip_address, ip_interface
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, Prefix
-from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.netlink import Netlink, encode_change
 from weaveipam.routing.services.addresses import (
     HostAddresses,
+    KnownAddresses,
     add_request,
     ensure_dummy,
     read_host_addresses,
     remove_request,
 )
-from weaveipam.routing.services.calico import CalicoGuard, Detection, refusal, risk_report
+from weaveipam.routing.services.calico import CalicoGuard, Detection, addresses_in, refusal, risk_report
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import Actions, Claims
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
@@ -53,6 +57,8 @@ REMOTE_LIFETIME_S = 60
 """The lifetime of a remote address in seconds. It outlasts a restart, so that routers notice nothing."""
 RENEWAL_THRESHOLD = 0.9
 """All addresses are renewed when any of them has less than this fraction of its lifetime left."""
+FULL_PASS_S = 300.0
+"""The maximum seconds between two reconciliations of all addresses."""
 RETRY_S = 60.0
 """Seconds for which this node leaves an address to other nodes after it has failed to add it."""
 SETTLING_S = 3.0
@@ -76,7 +82,18 @@ class AddressHolder:
         self._config = config
         self._netlink = netlink
         self._log = log
+        self._known = KnownAddresses()
         self._host_addresses = HostAddresses([], {})
+        """The part of `_known` that the current reconciliation covers."""
+        self._full_pass_at = -math.inf
+        self._has_read = False
+        """Whether the addresses have been read from the kernel since the last reconciliation."""
+        self._in_progress: set[Address] = set()
+        """The addresses that the next reconciliation must cover, even if their choices have not changed."""
+        self.local: dict[Address, str] = {}
+        """The local addresses that the host holds, each with its string form."""
+        self._remote: frozenset[Prefix] | None = None
+        """The cached result of `remote_prefixes`."""
         self.interfaces = Interfaces(config, netlink)
         self._claims = Claims()
         self._prober = AddressProber()
@@ -90,25 +107,35 @@ class AddressHolder:
         """
         The choices that this node has declined, because Calico could mistake the address for the node's IP.
         """
-        self._announced: set[DeviceAddress] = set()
+        self._calico: list[Detection] = []
+        self.reconciled = 0
+        """The number of addresses that all reconciliations have covered."""
+        self._at_risk: set[Address] = set()
+        """The addresses with a warning about Calico."""
+        self._announced: dict[DeviceAddress, bytes] = {}
+        """The addresses that are renewed, each with the request that does so."""
         self._arp = GratuitousArp(log, last_s=LOCAL_LIFETIME_S + 1.0)
         self._failures: dict[Address, tuple[float, str]] = {}
         """For each address that this node cannot hold, when it may try again and the reason."""
         self._unannounced: dict[Address, float] = {}
         """For each address that no node announces, the time from which that is reported."""
 
-    def read_profile(self, now: float) -> NodeProfile:
-        """Reads the kernel's interfaces and addresses, and returns the node profile for the daemon."""
-        self._host_addresses = read_host_addresses(self._netlink)
-        self.interfaces.read(self._host_addresses.own, now)
+    def read_profile(self, now: float, *, reads_addresses: bool = True) -> NodeProfile:
+        """
+        Reads the kernel's interfaces and addresses, and returns the node profile for the daemon.
+
+        Without `reads_addresses`, only this object is assumed to have changed addresses since the last read.
+        """
+        before = self.interfaces.links, self._dummies
+        present = read_host_addresses(self._netlink) if reads_addresses else None
+        self.interfaces.read(present.own if present else self._known.own, now)
         indices = self.interfaces.indices
         self._dummies = {indices.get(name, 0) for name in (self._config.service_device, SKIPPED_DEVICE)}
-        self.own = frozenset(
-            own.interface.ip for own in self._host_addresses.own if own.device != indices.get(IPVS_DEVICE)
-        )
-        local = frozenset(
-            held.interface.ip for held in self._host_addresses.held if held.device not in self._dummies
-        )
+        if present is not None:
+            self._replace_known(present)
+        if before != (self.interfaces.links, self._dummies):
+            self._start_over()
+        local = frozenset(self.local)
         return NodeProfile(
             tuple(self.interfaces.links.values()),
             self.interfaces.gateways,
@@ -120,30 +147,86 @@ class AddressHolder:
             held=local,
         )
 
-    def remote_prefixes(self) -> frozenset[Prefix]:
-        """Returns the prefixes of the remote addresses, as of the last `read_profile`."""
-        return frozenset(
-            held.interface.network for held in self._host_addresses.held if held.device in self._dummies
-        )
+    def _replace_known(self, present: HostAddresses) -> None:
+        """Takes over the addresses that were read from the kernel."""
+        ipvs = self.interfaces.indices.get(IPVS_DEVICE)
+        self.own = frozenset(own.interface.ip for own in present.own if own.device != ipvs)
+        self._has_read = True
+        # kube-proxy puts all Service addresses on that device, so do not handle them in each reconciliation.
+        relevant = [own for own in present.own if own.device != ipvs or ipvs in self._dummies]
+        if self._known.replace(present._replace(own=relevant)):
+            self._start_over()
 
-    def held(self) -> frozenset[Address]:
-        """Returns the Service addresses that the host had at the last `read_profile`."""
-        return frozenset(held.interface.ip for held in self._host_addresses.held)
+    def _start_over(self) -> None:
+        """Schedules a full pass after an unexpected change, and derives everything from `_known` again."""
+        self._full_pass_at, self._remote, self.local = -math.inf, None, {}
+        for assigned in self._known.held:
+            self._note_change(assigned)
+        for assigned in self._announced.keys() - self._known.held.keys():
+            self._forget(assigned)
+
+    def _note_change(self, assigned: DeviceAddress) -> None:
+        """Updates `local` and `remote_prefixes` after an address was added or removed."""
+        address = assigned.interface.ip
+        if assigned.device in self._dummies:
+            self._remote = None
+        elif any(place.device not in self._dummies for place in self._known.places.get(address, ())):
+            self.local[address] = str(address)
+        else:
+            del self.local[address]
+
+    def remote_prefixes(self) -> frozenset[Prefix]:
+        """Returns the prefixes of the remote addresses."""
+        if self._remote is None:
+            held = self._known.held
+            self._remote = frozenset(
+                place.interface.network for place in held if place.device in self._dummies
+            )
+        return self._remote
+
+    def held(self) -> Collection[Address]:
+        """Returns the Service addresses that the host has, as far as this object knows."""
+        return self._known.places.keys()
+
+    def is_held(self, assigned: DeviceAddress) -> bool:
+        """Returns whether this object believes that the host has an address in this place."""
+        return assigned in self._known.held
 
     def repeat_arp(self, now: float) -> None:
         """Announces all local addresses again, because another node may have announced them meanwhile."""
         for assigned in self._announced:
             self._start_arp(assigned, now)
 
-    def reconcile(self, choices: Sequence[Choice], now: float, calico: Sequence[Detection] = ()) -> float:
+    def reconcile(
+        self,
+        choices: Mapping[Address, Choice],
+        changed: Iterable[Address],
+        now: float,
+        calico: Sequence[Detection] = (),
+    ) -> float:
         """
         Adds, renews and removes addresses. Returns the time at which to call it again.
 
         `choices` and `calico` must come from the daemon's response to the profile that the last
-        `read_profile` returned.
+        `read_profile` returned. `changed` are the addresses whose choice differs from that in the last call.
         """
-        by_address = {choice.address: choice for choice in choices}
-        held, reported = self.held(), ({*self._failures}, dict(self._claims.conflicts))
+        scope = {*changed, *self._in_progress}
+        if now >= self._full_pass_at or list(calico) != self._calico or self._known.are_entangled(scope):
+            scope.update(choices, self._known.places)
+            self._full_pass_at, self._calico = now + FULL_PASS_S, list(calico)
+        full_pass_at, self._full_pass_at = self._full_pass_at, -math.inf  # in case the kernel fails
+        ordered = sorted(scope, key=lambda address: (address.version, int(address)))
+        self._host_addresses = self._known.within(ordered)
+        due_at = self._reconcile_within({key: choices[key] for key in ordered if key in choices}, now)
+        self._in_progress = {*self._claims.addresses, *self._failures, *self._unannounced, *self._at_risk}
+        self._full_pass_at, self._has_read = full_pass_at, False
+        self.reconciled += len(scope)
+        return due_at
+
+    def _reconcile_within(self, by_address: Mapping[Address, Choice], now: float) -> float:
+        """Reconciles the addresses of these choices, and those in `_host_addresses`."""
+        held = {assigned.interface.ip for assigned in self._host_addresses.held}
+        reported = {*self._failures}, dict(self._claims.conflicts)
         # Forget the failures that have expired, or whose address no Service has any more.
         self._failures = {
             address: failure
@@ -153,7 +236,7 @@ class AddressHolder:
         for address in held - self.own:
             if address in by_address and by_address[address].is_own:
                 self._failures[address] = math.inf, _TAKEN_BY_KUBELET
-        targets = self._choose_targets(self._choose_devices(choices, calico), now)
+        targets = self._choose_targets(self._choose_devices(by_address.values()), now)
         actions = self._probe(targets, by_address, now)
         desired = {
             target: choice
@@ -162,20 +245,22 @@ class AddressHolder:
         }
         self._withdraw(desired, actions.leaving, by_address)
         self._remove_misordered(desired)
-        self._announced &= {assigned for assigned in self._host_addresses.held if assigned in desired}
-        self._add_and_renew(desired, now)
-        for assigned in self._announced:
-            if assigned.interface.ip in actions.reannounce:
+        for assigned in self._host_addresses.held.keys() - desired.keys():
+            self._forget(assigned)
+        self._add(desired, now)
+        self._renew(now)
+        for assigned in desired:
+            if assigned.interface.ip in actions.reannounce and assigned in self._announced:
                 self._start_arp(assigned, now)
-        self._arp.send_due(self._announced, now)
-        self._warn(choices, now)
-        is_added = any(assigned.interface.ip not in held for assigned in desired)
-        if is_added or reported != ({*self._failures}, self._claims.conflicts):
+        self._arp.send_due(now)
+        self._warn(by_address.values(), now)
+        is_moved = held != {address for address in (*by_address, *held) if address in self._known.places}
+        if is_moved or reported != ({*self._failures}, self._claims.conflicts):
             return now  # the profile has changed, so the daemon needs a new report
         warnings = (at for at in self._unannounced.values() if at > now)
         return min(actions.due_at, self._arp.due_at, self.interfaces.due_at, *warnings)
 
-    def _choose_devices(self, choices: Iterable[Choice], calico: Sequence[Detection]) -> dict[Choice, str]:
+    def _choose_devices(self, choices: Iterable[Choice]) -> dict[Choice, str]:
         """
         Returns the name of the device for each address that this node is elected to hold.
 
@@ -185,8 +270,13 @@ class AddressHolder:
         # A detection without a method is based only on Calico's node annotations, with no calico-node pod. If
         # weaveipam provides the pod network, those annotations are left over from a migration, so ignore
         # them.
-        detections = [detection for detection in calico if detection.method or not self._config.pod_network]
-        guard = CalicoGuard(detections, self._host_addresses, self.interfaces.indices, self._inherited)
+        detections = [
+            detection for detection in self._calico if detection.method or not self._config.pod_network
+        ]
+        # Whether Calico has chosen a Service address matters to all others, so the guard must always see it.
+        chosen = self._known.within(addresses_in(detections)).held
+        present = self._host_addresses._replace(held=self._host_addresses.held | chosen)
+        guard = CalicoGuard(detections, present, self.interfaces.indices, self._inherited)
         declined, self._declined = self._declined, {}
         devices, reports = {}, {}
         for current in choices:
@@ -212,6 +302,7 @@ class AddressHolder:
                 # only that one.
                 if names[0] in self.interfaces.indices and guard.is_at_risk(choice, names[0]):
                     reports[str(address)] = risk_report(address, names[0], device)
+        self._at_risk = set(map(ip_address, reports))
         self._log.update_all("calico", reports)
         return devices
 
@@ -315,15 +406,32 @@ class AddressHolder:
             if assigned not in desired or not held.is_usable
             if assigned.interface.ip not in leaving or not self._can_stay(assigned)
         ]
+        is_entangled = self._known.are_entangled(assigned.interface.ip for assigned in unwanted)
         for assigned in unwanted:
-            self._netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
+            self._remove(assigned)
             choice = choices.get(assigned.interface.ip)
             why = "no Service has it" if choice is None else choice.why
             if choice is not None and (choice.node or choice.here):
                 why = f"it moves to {'another interface or prefix' if choice.here else choice.node}"
             self._log(Report.info("address-withdrawn", address=str(assigned.interface), why=why))
-        if unwanted:  # Linux may have deleted the other addresses of the same subnets too
-            self._host_addresses = read_host_addresses(self._netlink)
+        if is_entangled:
+            self._read_again()
+
+    def _remove(self, assigned: DeviceAddress) -> None:
+        self._netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
+        self._known.note_removed(assigned)
+        self._note_change(assigned)
+        self._forget(assigned)
+
+    def _forget(self, assigned: DeviceAddress) -> None:
+        """Stops renewing and announcing an address."""
+        self._announced.pop(assigned, None)
+        self._arp.cancel(assigned)
+
+    def _read_again(self) -> None:
+        """Finds out which other addresses Linux has deleted with those just removed. Needs a full pass."""
+        self._replace_known(read_host_addresses(self._netlink))
+        self._host_addresses = self._known.within(self._known.places)
 
     def _can_stay(self, assigned: DeviceAddress) -> bool:
         """
@@ -348,36 +456,51 @@ class AddressHolder:
             if held.is_first and assigned in desired and not desired[assigned].is_remote
         ]:
             for assigned in reversed(ahead):
-                self._netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
-            self._host_addresses = read_host_addresses(self._netlink)
+                self._remove(assigned)
+            self._read_again()
 
-    def _add_and_renew(self, desired: Mapping[DeviceAddress, Choice], now: float) -> None:
-        """Adds and renews addresses."""
-        held = self._host_addresses.held
-        lifetimes = {
-            target: REMOTE_LIFETIME_S if choice.is_remote else LOCAL_LIFETIME_S
-            for target, choice in desired.items()
-        }
-        # Renew all addresses together, because Linux reports all IPv6 multicast groups after each renewal.
-        is_due = any(
-            held[target].left_s < RENEWAL_THRESHOLD * lifetimes[target] for target in held.keys() & desired
-        )
+    def _add(self, desired: Mapping[DeviceAddress, Choice], now: float) -> None:
+        """Adds and announces the addresses that are not announced yet. One that exists is renewed."""
         requests = {
-            target: add_request(target, lifetimes[target], has_route=choice.is_remote)
+            target: encode_change(add_request(target, self._lifetime_s(target), has_route=choice.is_remote))
             for target, choice in desired.items()
-            if is_due or target not in held
+            if target not in self._announced
         }
-        errors = dict(zip(requests, self._netlink.change([*requests.values()]), strict=True))
-        for assigned, choice in desired.items():
-            if error := errors.get(assigned):
-                self._failures[choice.address] = (
-                    now + RETRY_S,
-                    f"the kernel rejected a change: {error.strerror}",
-                )
-            else:
-                self._note_announced(assigned, choice, now)
+        rejected = self._apply(requests, now)
+        for assigned, request in requests.items():
+            if assigned in rejected:
+                continue
+            if assigned not in self._known.held:
+                self._known.note_added(assigned, self._lifetime_s(assigned))
+                self._note_change(assigned)
+            self._announced[assigned] = request
+            self._start_arp(assigned, now)
+            address, device = str(assigned.interface), socket.if_indextoname(assigned.device)
+            services = desired[assigned].services
+            self._log(Report.info("address-announced", address=address, device=device, services=services))
 
-    def _warn(self, choices: Sequence[Choice], now: float) -> None:
+    def _renew(self, now: float) -> None:
+        """Renews all addresses together, because Linux reports all IPv6 multicast groups after a renewal."""
+        if self._has_read and any(
+            self._known.held[assigned].left_s < RENEWAL_THRESHOLD * self._lifetime_s(assigned)
+            for assigned in self._announced
+        ):
+            self._apply(self._announced, now)
+
+    def _apply(self, requests: Mapping[DeviceAddress, bytes], now: float) -> set[DeviceAddress]:
+        """Adds or renews addresses. Returns those that the kernel rejects, and records their failures."""
+        rejected = set()
+        for assigned, error in zip(requests, self._netlink.change([*requests.values()]), strict=True):
+            if error:
+                rejected.add(assigned)
+                why = f"the kernel rejected a change: {error.strerror}"
+                self._failures[assigned.interface.ip] = now + RETRY_S, why
+        return rejected
+
+    def _lifetime_s(self, assigned: DeviceAddress) -> int:
+        return REMOTE_LIFETIME_S if assigned.device in self._dummies else LOCAL_LIFETIME_S
+
+    def _warn(self, choices: Iterable[Choice], now: float) -> None:
         """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
         unannounced = [choice for choice in choices if choice.reason not in {"", "NoEndpoints"}]
         self._unannounced = {
@@ -392,15 +515,6 @@ class AddressHolder:
             for address, why in reasons.items()
         }
         self._log.update_all("address", reports)
-
-    def _note_announced(self, assigned: DeviceAddress, choice: Choice, now: float) -> None:
-        """Starts gratuitous ARP and logs the announcement, unless the address is announced already."""
-        if assigned in self._announced:
-            return
-        self._announced.add(assigned)
-        self._start_arp(assigned, now)
-        address, device = str(assigned.interface), socket.if_indextoname(assigned.device)
-        self._log(Report.info("address-announced", address=address, device=device, services=choice.services))
 
     def _start_arp(self, assigned: DeviceAddress, now: float) -> None:
         if self._config.gratuitous and assigned.device not in self._dummies:

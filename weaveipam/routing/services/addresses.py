@@ -11,14 +11,14 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Interface
 from typing import NamedTuple
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK
 
-from weaveipam.routing.model import Prefix
+from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.underlay import (
     IFADDR,
@@ -66,6 +66,61 @@ class HostAddresses(NamedTuple):
     """The Service addresses, each with its state."""
 
 
+class KnownAddresses:
+    """The host's addresses as they were last read from the kernel, with this process's changes since then."""
+
+    def __init__(self) -> None:
+        self.own: list[DeviceAddress] = []
+        self.held: dict[DeviceAddress, HeldAddress] = {}
+        self.places: dict[Address, list[DeviceAddress]] = {}
+        """The keys of `held`, by address."""
+
+    def replace(self, present: HostAddresses) -> bool:
+        """Takes over what the kernel has. Returns whether that differs in more than the lifetimes."""
+        is_same = (
+            self.own == present.own
+            and set(self.held) == set(present.held)
+            and all(held.is_usable and not held.is_first for held in present.held.values())
+        )
+        self.own, self.held = present
+        if not is_same:
+            self.places = {}
+            for assigned in self.held:
+                self.places.setdefault(assigned.interface.ip, []).append(assigned)
+        return not is_same
+
+    def within(self, addresses: Iterable[Address]) -> HostAddresses:
+        """Returns the host's own addresses, and those of its Service addresses that are in `addresses`."""
+        places = (assigned for address in addresses for assigned in self.places.get(address, ()))
+        return HostAddresses(self.own, {assigned: self.held[assigned] for assigned in places})
+
+    def are_entangled(self, addresses: Iterable[Address]) -> bool:
+        """
+        Returns whether removing one of these addresses could make Linux remove other addresses too.
+
+        This happens with the first IPv4 address of a subnet, which is normally the host's own.
+        """
+        own_subnets = {(own.interface.network, own.device) for own in self.own}
+        for (interface, device), held in self.within(addresses).held.items():
+            has_subnet = isinstance(interface, IPv4Interface) and interface.network.num_addresses > 1
+            if held.is_first or (has_subnet and (interface.network, device) not in own_subnets):
+                return True
+        return False
+
+    def note_added(self, assigned: DeviceAddress, lifetime_s: int) -> None:
+        """Records that this process has added an address."""
+        self.held[assigned] = HeldAddress(lifetime_s, is_usable=True, is_first=False)
+        self.places.setdefault(assigned.interface.ip, []).append(assigned)
+
+    def note_removed(self, assigned: DeviceAddress) -> None:
+        """Records that this process has removed an address."""
+        del self.held[assigned]
+        address = assigned.interface.ip
+        self.places[address].remove(assigned)
+        if not self.places[address]:
+            del self.places[address]
+
+
 def read_host_addresses(netlink: Netlink) -> HostAddresses:
     """
     Reads the host's global addresses, and separates the Service addresses from the host's own.
@@ -94,7 +149,7 @@ def read_host_addresses(netlink: Netlink) -> HostAddresses:
             by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
         )
         # Compare with the host's first address in the same subnet or, if there is none, on the same device.
-        neighbours = [entry for entry in on_device if assigned.interface.ip in entry[1]] or on_device
+        neighbours = [entry for entry in on_device if assigned.interface in entry[1]] or on_device
         result.held[assigned] = HeldAddress(
             left_s, is_usable, bool(neighbours) and neighbours[0][0] >= position
         )

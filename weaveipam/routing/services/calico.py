@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from ipaddress import IPv4Address, ip_network
+from contextlib import suppress
+from ipaddress import IPv4Address, ip_address, ip_network
 from typing import Any, NamedTuple
 
 from weaveipam.core.protocol.reports import Report
@@ -78,6 +79,15 @@ def detections_in(response: Any) -> list[Detection]:
     """Returns Calico's autodetection settings for this host, from the daemon's announcements response."""
     entries = response.get("calico", ())
     return [Detection(entry["version"], entry["method"], entry["address"]) for entry in entries]
+
+
+def addresses_in(detections: Iterable[Detection]) -> list[Address]:
+    """Returns the addresses that Calico has chosen. Annotations that are not addresses are skipped."""
+    addresses = []
+    for detection in detections:
+        with suppress(ValueError):
+            addresses.append(ip_address(detection.address))
+    return addresses
 
 
 class CalicoGuard:

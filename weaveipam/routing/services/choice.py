@@ -48,6 +48,41 @@ class Choice(NamedTuple):
     """
 
 
+class Choices:
+    """The choice for each Service address, kept up to date from complete or changes-only responses."""
+
+    def __init__(self) -> None:
+        self.by_address: dict[Address, Choice] = {}
+        self.since: str | None = None
+        """The version to request the changes since, or None to request all addresses."""
+        self._version: str | None = None
+
+    def update(self, response: Any) -> set[Address]:
+        """Applies the response to a request with `since`, and returns the addresses whose choice differs."""
+        self.since = next_since(response)
+        if response["version"] == self._version:
+            return set()
+        self._version = response["version"]
+        listed = {choice.address: choice for choice in choices_in(response)}
+        if response.get("since"):
+            removed = {
+                address for text in response["removed"] if (address := ip_address(text)) in self.by_address
+            }
+        else:
+            removed = self.by_address.keys() - listed.keys()
+        changed = {address for address, choice in listed.items() if choice != self.by_address.get(address)}
+        for address in removed:
+            del self.by_address[address]
+        self.by_address.update(listed)
+        return changed | removed
+
+
+def next_since(response: Any) -> str | None:
+    """Returns the parameter `since` with which the next request gets only the changes after a response."""
+    # COMPAT(0.5.0, running): that release rejects the parameter, and its responses lack the field.
+    return str(response["version"]) if "since" in response else None
+
+
 def choices_in(response: Any) -> list[Choice]:
     """Returns the choice for each Service address in a response."""
     return [_parse_choice(entry, response["name"]) for entry in response["addresses"]]

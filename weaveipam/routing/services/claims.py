@@ -82,6 +82,11 @@ class Claims:
         """The MAC address of the other host, for each address that another host responds for."""
 
     @property
+    def addresses(self) -> set[Address]:
+        """The addresses that are being probed or handed over. The next `step` must include their choices."""
+        return {*self._probes, *self._leaving}
+
+    @property
     def outstanding(self) -> list[Address]:
         """The addresses whose last probe may still get a response."""
         return [address for address, probe in self._probes.items() if probe.sent]

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import errno
+import heapq
+import itertools
 import math
 import socket
 import struct
-from collections.abc import Collection
 from ipaddress import IPv4Address, IPv6Address
+from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
@@ -33,6 +35,13 @@ HOPS = 255
 """The hop limit for neighbour discovery. Receivers drop packets with any other value."""
 
 
+class _Due(NamedTuple):
+    at: float
+    schedule: int
+    started_at: float
+    assigned: DeviceAddress
+
+
 class GratuitousArp:
     """
     The schedule of announcements for each Service address.
@@ -44,26 +53,39 @@ class GratuitousArp:
     def __init__(self, log: PlainLog, last_s: float) -> None:
         self._log = log
         self._after_s = (*SEND_AT_S, last_s)
-        self._times: dict[DeviceAddress, list[float]] = {}
+        self._queue: list[_Due] = []
+        """The next announcement of each schedule, as a heap."""
+        self._schedules: dict[DeviceAddress, int] = {}
+        """The number of each address's current schedule. Entries of other schedules in `_queue` are void."""
+        self._numbers = itertools.count()
 
     @property
     def due_at(self) -> float:
         """When `send_due` must be called again."""
-        return min((times[0] for times in self._times.values()), default=math.inf)
+        return self._queue[0].at if self._queue else math.inf
 
     def start(self, assigned: DeviceAddress, now: float) -> None:
         """Starts or restarts the announcements for an address."""
-        self._times[assigned] = [now + after_s for after_s in self._after_s]
+        self._schedules[assigned] = number = next(self._numbers)
+        heapq.heappush(self._queue, _Due(now, number, now, assigned))
 
-    def send_due(self, announced: Collection[DeviceAddress], now: float) -> None:
-        """Sends the packets that are due, and cancels the schedule of any address not in `announced`."""
+    def cancel(self, assigned: DeviceAddress) -> None:
+        """Ends the announcements for an address, if any remain."""
+        self._schedules.pop(assigned, None)
+
+    def send_due(self, now: float) -> None:
+        """Sends the packets that are due."""
         due: dict[int, list[Address]] = {}
-        for assigned in list(self._times):
-            times = self._times.pop(assigned)
-            if assigned in announced and times[0] <= now:
-                due.setdefault(assigned.device, []).append(assigned.interface.ip)
-            if assigned in announced and now < times[-1]:
-                self._times[assigned] = [at for at in times if now < at]
+        while self._queue and self._queue[0].at <= now:
+            entry = heapq.heappop(self._queue)
+            if self._schedules.get(entry.assigned) != entry.schedule:
+                continue
+            due.setdefault(entry.assigned.device, []).append(entry.assigned.interface.ip)
+            times = (entry.started_at + after_s for after_s in self._after_s)
+            if (next_at := next((at for at in times if now < at), None)) is None:
+                self.cancel(entry.assigned)
+            else:
+                heapq.heappush(self._queue, entry._replace(at=next_at))
         for device, addresses in due.items():
             report = None
             try:

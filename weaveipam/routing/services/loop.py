@@ -7,6 +7,9 @@ with one `Choice` per address. The loop then adds or removes the addresses in th
 
 Addresses are renewed only after the daemon has responded. Without its daemon, a node does not learn of
 changes, so its addresses must expire and let other nodes take over.
+
+The daemon responds with only the choices that have changed, and only those addresses are reconciled. The
+kernel's addresses are read every `WAIT_S`, and when it reports a change that this process has not made.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ import select
 import socket
 import threading
 import time
+from collections import ChainMap
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -25,13 +29,13 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile, profile_to_document
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.chains import ServicePorts
+from weaveipam.routing.chains import Port, ServicePorts
 from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder
 from weaveipam.routing.services.calico import detections_in
-from weaveipam.routing.services.choice import Choice, choices_in, targets_in
+from weaveipam.routing.services.choice import Choices, next_since, targets_in
 from weaveipam.routing.services.handover import Handovers
 from weaveipam.routing.services.node_probe import NodeProbes, Target
 from weaveipam.routing.services.probe_sockets import open_prober
@@ -75,8 +79,14 @@ class Announcer:
         self._update_routes = update_routes
         self._update_rules = update_rules
         self._response: Any = {"version": None, "members": "", "addresses": [], "watched": []}
-        self._choices: list[Choice] = []
+        self._choices = Choices()
+        self._changed: set[Address] = set()
+        """The addresses whose latest choices have not been applied yet."""
         self._due_at = 0.0
+        self._read_at = -math.inf
+        """When the kernel's addresses were last read, or minus infinity if they must be read again."""
+        self._all_ports: dict[Address, frozenset[Port]] = {}
+        """Like `ports`, but including the host's own addresses."""
         self._wake_reader, self._wake_writer = socket.socketpair()
         """A socket pair that wakes the loop when the daemon's response or the probe results have changed."""
         self._wake_writer.setblocking(False)
@@ -125,12 +135,13 @@ class Announcer:
 
     def _poll_daemon(self) -> None:
         """Long-polls the daemon on behalf of the loop, so that the loop can also wait for kernel events."""
-        version = None
+        version = since = None
         while True:
             try:
-                version = self._client.announcements(version, IDLE_S)["version"]
+                response = self._client.announcements(version, IDLE_S, since)
+                version, since = response["version"], next_since(response)
             except DaemonError:
-                version = None
+                version = since = None
                 time.sleep(_PAUSE_S)
             else:
                 self._wake_loop()
@@ -143,7 +154,7 @@ class Announcer:
         """
         Probes other nodes.
 
-        This runs in its own thread, because each iteration of the loop reads all addresses, which is too
+        This runs in its own thread, because each iteration of the loop reads all links, which is too
         expensive to do for every probe.
         """
         while True:
@@ -166,7 +177,7 @@ class Announcer:
         while True:
             try:
                 self._wait(holder, changes)
-                self._reconcile(holder)
+                self._reconcile(holder, changes)
             except UnreachableError:  # the `OwnersWatch` reports this
                 time.sleep(_PAUSE_S)
             except RefusedError:  # the daemon is overloaded, or not ready
@@ -178,33 +189,45 @@ class Announcer:
             else:
                 self._log.update("announcer", None)
                 continue
-            self._due_at = 0.0
+            # The daemon may have been replaced with a release that rejects `since`.
+            self._due_at, self._read_at, self._choices.since = 0.0, -math.inf, None
 
     def _wait(self, holder: AddressHolder, changes: LinkEvents) -> None:
         """Waits for a change in the daemon's response, the probe results or a link, or for a timer."""
-        until = min(self._due_at, time.monotonic() + (WAIT_S if self._choices else IDLE_S))
+        until = min(self._due_at, self._read_due_at)
         while ready := select.select(
             [self._wake_reader, changes], [], [], max(0.0, until - time.monotonic())
         )[0]:
-            is_relevant = changes.consume(holder.interfaces.links)
+            is_relevant = self._consume(holder, changes)
             if self._wake_reader in ready:
                 self._wake_reader.recv(4096)
-            if is_relevant or self._wake_reader in ready:
-                holder.interfaces.forget_routes()
-                return
-            if time.monotonic() >= until:
+            if is_relevant or self._wake_reader in ready or time.monotonic() >= until:
                 return
 
-    def _reconcile(self, holder: AddressHolder) -> None:
+    @property
+    def _read_due_at(self) -> float:
+        return self._read_at + (WAIT_S if self._choices.by_address else IDLE_S)
+
+    def _consume(self, holder: AddressHolder, changes: LinkEvents) -> bool:
+        """Consumes the kernel's notifications, and returns whether its state must be read again."""
+        if not changes.consume(holder.interfaces.links, holder.is_held):
+            return False
+        self._read_at = -math.inf
+        holder.interfaces.forget_routes()
+        return True
+
+    def _reconcile(self, holder: AddressHolder, changes: LinkEvents) -> None:
         """Reports the node profile to the daemon, and applies its response."""
         profile = self._read_profile(holder)
-        response = self._client.report_profile(profile_to_document(profile))
+        # Formatting all held addresses again would take longer than the rest of the iteration.
+        report = profile_to_document(profile._replace(held=frozenset())) | {"held": [*holder.local.values()]}
+        response = self._client.report_profile(report, self._choices.since)
+        self._changed |= self._choices.update(response)
         # If the profile has changed meanwhile, the response is stale.
+        self._consume(holder, changes)
         if self._read_profile(holder) != profile:
             self._due_at = 0.0
             return
-        if response["version"] != self._response["version"]:
-            self._choices = choices_in(response)
         if response["members"] != self._response["members"]:
             holder.repeat_arp(time.monotonic())
         self._response = response
@@ -213,40 +236,71 @@ class Announcer:
 
     def _apply_choices(self, holder: AddressHolder) -> float:
         """Applies the choices to the kernel. Returns the time at which to call it again."""
-        ports = {choice.address: choice.ports for choice in self._choices if choice.ports is not None}
-        now, held = time.monotonic(), holder.held()
-        if (moved := self._handovers.previous(self._choices, held, now)) != self.moved:
+        choices, now, held = self._choices.by_address, time.monotonic(), holder.held()
+        moving = (choices[address] for address in {*self._changed, *self.moved} if address in choices)
+        if (moved := self._handovers.previous(moving, held, now)) != self.moved:
             self.moved = moved
             self._update_rules()
+        if self._update_ports() or self.ports is None:
+            self._publish_ports(holder)
         # Hold back new addresses until the firewall thread has installed their rules.
-        without_rules = self._publish_ports(ports, holder).keys() - self.applied_ports.keys()
-        held_back = (without_rules | (moved.keys() - self.applied_moved.keys())) - held
-        choices = [
-            choice._replace(here=False, node=None) if choice.address in held_back else choice
-            for choice in self._choices
-        ]
-        due_at = holder.reconcile(choices, now, detections_in(self._response))
+        without_rules = _missing(self.ports or {}, self.applied_ports) | _missing(
+            self.moved, self.applied_moved
+        )
+        held_back = {
+            address: choices[address]._replace(here=False, node=None)
+            for address in without_rules
+            if address not in held
+        }
+        calico = detections_in(self._response)
+        due_at = holder.reconcile(ChainMap(held_back, choices), {*self._changed, *held_back}, now, calico)
+        self._changed = set(held_back)
         return min(due_at, now + _RULES_POLL_S) if held_back else due_at
 
-    def _publish_ports(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:
-        """Passes `ports` to the firewall thread without the host's own addresses, and returns the rest."""
-        ports = {address: open_ports for address, open_ports in ports.items() if address not in holder.own}
+    def _update_ports(self) -> bool:
+        """Applies the changed choices to `_all_ports`, and returns whether that has changed anything."""
+        has_changed = False
+        for address in self._changed:
+            choice = self._choices.by_address.get(address)
+            ports = choice.ports if choice else None
+            has_changed |= ports != self._all_ports.get(address)
+            if ports is None:
+                self._all_ports.pop(address, None)
+            else:
+                self._all_ports[address] = ports
+        return has_changed
+
+    def _publish_ports(self, holder: AddressHolder) -> None:
+        """Passes the ports to the firewall thread, without those of the host's own addresses."""
+        ports = dict(self._all_ports)
+        for address in holder.own:
+            ports.pop(address, None)
         if ports != self.ports:
             self.ports = ports
             self._update_rules()
-        return ports
 
     def _read_profile(self, holder: AddressHolder) -> NodeProfile:
-        """Reads the kernel's addresses, and returns the node profile to report to the daemon."""
-        profile = holder.read_profile(time.monotonic())
-        if self.ports:  # the host can acquire a Service address as its own while the daemon is down
-            self._publish_ports(self.ports, holder)
-        if self._config.export_table is not None and self.exported != holder.remote_prefixes():
-            self.exported = holder.remote_prefixes()
-            self._update_routes()
+        """Reads the kernel's links and, when due, its addresses. Returns the profile for the daemon."""
+        now, own = time.monotonic(), holder.own
+        reads_addresses = now >= self._read_due_at
+        profile = holder.read_profile(now, reads_addresses=reads_addresses)
+        if reads_addresses:
+            self._read_at = now
+        # The host can acquire a Service address as its own while the daemon is down.
+        if self.ports is not None and holder.own != own:
+            self._publish_ports(holder)
+        if self._config.export_table is not None and self.exported is not holder.remote_prefixes():
+            before, self.exported = self.exported, holder.remote_prefixes()
+            if self.exported != before:
+                self._update_routes()
         probe_results = self._nodes.probe_results
         return profile._replace(
             probe_results=probe_results._replace(
                 isolated=probe_results.isolated + holder.interfaces.unplugged
             )
         )
+
+
+def _missing(wanted: Mapping[Address, object], applied: Mapping[Address, object]) -> set[Address]:
+    """Returns the addresses that the firewall thread has not applied yet."""
+    return set() if wanted is applied else set(wanted).difference(applied)

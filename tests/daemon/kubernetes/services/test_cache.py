@@ -37,23 +37,43 @@ DAMAGED = [
 ]
 NAME = "announced"
 
-Until = Callable[[Callable[[ServiceCache], object]], Awaitable[ServiceCache]]
+
+class Mirror:
+    """What the changes from a `ServiceCache` add up to."""
+
+    def __init__(self, cache: ServiceCache) -> None:
+        self.cache = cache
+        self.updates = 0
+        """The number of Services that the changes have listed."""
+        self._services: dict[str, AnnouncedService | None] = {}
+
+    def snapshot(self) -> Snapshot | None:
+        """Applies the latest changes, and returns the Services, or None if the cache is not ready."""
+        changes = self.cache.take_changes()
+        if changes is None:
+            return None
+        self.updates += len(changes.services)
+        self._services.update(changes.services)
+        return Snapshot(tuple(filter(None, self._services.values())), tuple(changes.servers))
+
+
+Until = Callable[[Callable[[Mirror], object]], Awaitable[Mirror]]
 
 
 @contextlib.asynccontextmanager
 async def following(client: Client) -> AsyncIterator[Until]:
     """Follows the Services. Yields a function that waits for a condition."""
     changed = asyncio.Event()
-    services = ServiceCache(client, changed.set, revoked_after_s=0.2)
+    services = Mirror(ServiceCache(client, changed.set, revoked_after_s=0.2))
 
-    async def until(holds: Callable[[ServiceCache], object]) -> ServiceCache:
+    async def until(holds: Callable[[Mirror], object]) -> Mirror:
         while not holds(services):
             await changed.wait()
             changed.clear()
         return services
 
     async with asyncio.timeout(120), asyncio.TaskGroup() as group:
-        task = group.create_task(services.follow())
+        task = group.create_task(services.cache.follow())
         yield until
         task.cancel()
 
@@ -76,13 +96,13 @@ async def a_service(client: Client) -> AsyncIterator[None]:
         await client.delete(SERVICES, NAME, "default")
 
 
-def has(*endpoints: str) -> Callable[[ServiceCache], bool]:
+def has(*endpoints: str) -> Callable[[Mirror], bool]:
     """Whether the only Service has these endpoints."""
     wanted = [
         AnnouncedService(f"default/{NAME}", [GOOD], is_local=True, endpoints=[*endpoints], ports=("80/TCP",))
     ]
 
-    def holds(services: ServiceCache) -> bool:
+    def holds(services: Mirror) -> bool:
         snapshot = services.snapshot()
         return snapshot is not None and wanted == [
             s._replace(endpoints=[*s.endpoints], created="") for s in snapshot.services
@@ -109,7 +129,7 @@ async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
             await client.create(kind, part, "default")
             await until(has("a"))
             await client.delete(kind, NAME, "default")
-            assert "" == (await until(has(""))).last_error
+            assert "" == (await until(has(""))).cache.last_error
 
 
 @pytest.mark.slow
@@ -117,7 +137,7 @@ async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
 async def test_a_service_that_kube_proxy_ignores(any_kubeconfig: Path, name: str) -> None:
     """A Service has no ports while a label, even an empty one, makes kube-proxy ignore it."""
 
-    def is_closed(services: ServiceCache) -> bool:
+    def is_closed(services: Mirror) -> bool:
         snapshot = services.snapshot()
         return snapshot is not None and [service.ports for service in snapshot.services] == [()]
 
@@ -136,7 +156,7 @@ async def test_a_service_that_kube_proxy_ignores(any_kubeconfig: Path, name: str
 async def test_the_condition_decides(any_kubeconfig: Path) -> None:
     """A Service without labels is announced, except while its record has the status False."""
 
-    def is_empty(services: ServiceCache) -> bool:
+    def is_empty(services: Mirror) -> bool:
         snapshot = services.snapshot()
         return snapshot is not None and not snapshot.services
 
@@ -158,11 +178,11 @@ async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
     """Every snapshot has the endpoints of an existing Service, while others are added and after a restart."""
     count = NAMES_MAX + 5
 
-    def nodes_in(services: ServiceCache) -> list[str]:
+    def nodes_in(services: Mirror) -> list[str]:
         snapshot = services.snapshot() or Snapshot(())
         return sorted(node for service in snapshot.services for node in service.endpoints)
 
-    def is_complete(services: ServiceCache) -> bool:
+    def is_complete(services: Mirror) -> bool:
         assert "a" in nodes_in(services)
         return nodes_in(services) == ["a", *"b" * count]
 
@@ -174,11 +194,11 @@ async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
             complete = asyncio.ensure_future(until(is_complete))
             for number in range(count):
                 await create_service(client, f"web-{number:059}", [GOOD], "b")
-            await complete
+            updates = (await complete).updates
             await client.patch(SLICES[0], "first", {"endpoints": [endpoint("c", ready=True)]}, "default")
-            await until(lambda services: "c" in nodes_in(services))
+            assert updates + 1 == (await until(lambda services: "c" in nodes_in(services))).updates
         async with following(client) as until:
-            assert [*"b" * count, "c"] == nodes_in(await until(ServiceCache.snapshot))
+            assert [*"b" * count, "c"] == nodes_in(await until(Mirror.snapshot))
 
 
 @pytest.mark.nightly
@@ -190,7 +210,7 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
         (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
         async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:
             services = await until(lambda services: services.snapshot() == Snapshot(()))
-            assert "apply deploy/services" in services.last_error
+            assert "apply deploy/services" in services.cache.last_error
 
             await apply(admin, RIGHTS)
             await until(has(""))

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from support.election import elect_all
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
@@ -17,7 +18,12 @@ from weaveipam.daemon.kubernetes.services.election import (
     NodeChoice,
     NodeElection,
 )
-from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
+from weaveipam.daemon.kubernetes.services.presence import (
+    ClusterView,
+    DaemonPod,
+    names_by_hardware,
+    with_relevant_conflicts,
+)
 from weaveipam.kube.service_status import Announced, Announcers
 
 
@@ -69,7 +75,7 @@ def choice(
         name: rules.apply_to_profile(node, (labels or {}).get(name, {})) for name, node in hosts.items()
     }
     cluster = ClusterView(nodes, [*live], profiles, servers=[ip_address("198.18.0.1")])
-    (found,) = NodeElection(me, cluster, rules).choices(services)
+    (found,) = elect_all(NodeElection(me, cluster, rules), services)
     return found
 
 
@@ -95,7 +101,9 @@ def test_addresses_spread_and_stay() -> None:
     before, after = (
         [
             found.node
-            for found in NodeElection("a", ClusterView(NODES, [*live], HOSTS), PoolRules()).choices(services)
+            for found in elect_all(
+                NodeElection("a", ClusterView(NODES, [*live], HOSTS), PoolRules()), services
+            )
         ]
         for live in ("abcz", "abz")
     )
@@ -306,9 +314,7 @@ def test_addresses_that_the_controller_leaves_out() -> None:
     servers = [ip_address("10.0.0.2"), ip_address("198.18.0.1")]
     cluster = ClusterView(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
 
-    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == NodeElection(
-        "a", cluster, PoolRules()
-    ).in_use().keys()
+    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == NodeElection("a", cluster, PoolRules()).in_use.keys()
 
 
 def test_the_previous_node_is_no_other_host() -> None:
@@ -327,7 +333,7 @@ def test_another_host_ends_no_announcement() -> None:
     conflicts = {held: "printer", shared: HOSTS["b"].links[0].hardware, new: "printer"}
     node = HOSTS["a"]._replace(conflicts=conflicts, held=frozenset({held, shared}))
 
-    assert [shared, new] == [*with_relevant_conflicts(node, ClusterView(NODES, "abc", HOSTS)).conflicts]
+    assert [shared, new] == [*with_relevant_conflicts(node, names_by_hardware(HOSTS)).conflicts]
 
 
 @pytest.mark.parametrize("unknown", ["a", "bc", "cz"])

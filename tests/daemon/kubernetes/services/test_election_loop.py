@@ -66,10 +66,10 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
         before = await announcements.poll(node, None, 0)
         states["b"] = MemberState.DEAD
         announcements.note_revision()
-        after = await announcements.poll(None, before.version, PATIENCE_S)
+        after = await announcements.poll(None, json.loads(before)["version"], PATIENCE_S)
         following.cancel()
 
-    assert ["b", "a"] == [json.loads(answer.body)["addresses"][0]["node"] for answer in (before, after)]
+    assert ["b", "a"] == [json.loads(answer)["addresses"][0]["node"] for answer in (before, after)]
     assert logged[0].subgroup(ZeroDivisionError)
 
 
@@ -119,7 +119,7 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
         async with in_background(loop.follow()):
             answer = await loop.poll(profile(1), None, 0)
 
-    assert chosen == json.loads(answer.body)["addresses"][0]["node"]
+    assert chosen == json.loads(answer)["addresses"][0]["node"]
 
 
 async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:

@@ -10,18 +10,20 @@ import pytest
 
 from ring.ring import Peer
 from support.failover import Segment
-from weaveipam.core.protocol.requests.status import MemberView
+from weaveipam.core.protocol.requests.status import MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.election_state import (
-    ABANDON_S,
-    SUSPECT_S,
-    abandoned_names,
-    live_names,
-)
+from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
 from weaveipam.routing.services.loop import WAIT_S
 
 SIZES = pytest.mark.parametrize("names", ["ab", "abc", "abcdefg"])
 CALM_S = 45.0
+
+
+def members_of(*views: MemberView) -> Members:
+    """What the election makes of a complete member list."""
+    members = Members()
+    members.update(MemberList(views), 0)
+    return members
 
 
 @pytest.mark.parametrize(
@@ -38,7 +40,7 @@ def test_a_suspect_has_time_to_refute(state: MemberState, seconds: float, *, is_
     """A short suspicion moves no address, and a longer one does before the member is dead."""
     member = MemberView(Peer("a", 1), Endpoint("10.0.0.1", 6783), state, seconds, 0, is_self=False)
 
-    assert is_live == ("a" in live_names([member]))
+    assert is_live == ("a" in members_of(member).live)
 
 
 @pytest.mark.parametrize(
@@ -49,7 +51,7 @@ def test_only_a_majority_abandons_a_member(alive: int, seconds: float, names: se
     dead = MemberView(Peer("a", 1), Endpoint("10.0.0.1", 6783), MemberState.DEAD, seconds, 0, is_self=False)
     others = [replace(dead, peer=Peer(f"n{number}", 1), state=MemberState.ALIVE) for number in range(alive)]
 
-    assert abandoned_names([dead, *others]) == names
+    assert members_of(dead, *others).abandoned == names
 
 
 def seconds_until(segment: Segment, holds: Callable[[], object]) -> float:

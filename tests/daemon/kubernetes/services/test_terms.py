@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.daemon.kubernetes.services.terms import BASE, YIELDING, advance_terms
 
 ADDRESS = "192.0.2.200"
@@ -29,6 +28,6 @@ def test_the_next_term(own: int | None, rivals: list[int], expected: int, *, is_
     Only held addresses have one.
     """
     terms = {"192.0.2.201": 7} | ({} if own is None else {ADDRESS: own})
-    others = [NodeProfile(), *(NodeProfile(terms={ADDRESS: term}) for term in rivals)]
+    others = {ADDRESS: max(rivals)} if rivals else {}
 
     assert {ADDRESS: expected} == advance_terms(terms, [ADDRESS], others, is_isolated=is_isolated)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from support.election import elect_all, watched_for
 from weaveipam.core.protocol.node_profile import Link, NodeProfile, ProbeResults
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
@@ -48,13 +49,13 @@ def election(me: str, live: str = "ab", **changed: NodeProfile) -> NodeElection:
 
 def choice(me: str, service: AnnouncedService, live: str = "ab", **changed: NodeProfile) -> NodeChoice:
     """The choice of `election` for a Service."""
-    return election(me, live, **changed).choices([service])[0]
+    return elect_all(election(me, live, **changed), [service])[0]
 
 
 def watched(hosts: Mapping[str, NodeProfile], services: list[AnnouncedService]) -> list[list[WatchedLink]]:
     """Returns the links that each node probes."""
     elections = [NodeElection(me, ClusterView({}, hosts.keys(), hosts), PoolRules()) for me in hosts]
-    return [made.watched(made.choices(services)) for made in elections]
+    return [watched_for(made, elect_all(made, services)) for made in elections]
 
 
 @pytest.mark.parametrize(("nodes", "services"), [(2, 1), (3, 50), (12, 1), (12, 100)])
@@ -93,9 +94,9 @@ def test_a_silent_node_loses_its_addresses() -> None:
     """
     watcher = host(2, silent=(OF_A,))
     at_b = election("b", b=watcher)
-    choices = at_b.choices([web("a")])
+    choices = elect_all(at_b, [web("a")])
 
-    assert ("b", [True]) == (choices[0].node, [link.is_needed for link in at_b.watched(choices)])
+    assert ("b", [True]) == (choices[0].node, [link.is_needed for link in watched_for(at_b, choices)])
     assert choice("a", web("a"), b=watcher).here
 
 
@@ -134,7 +135,7 @@ def test_no_node_waits_for_an_abandoned_one() -> None:
     """No node waits for an abandoned node, which is isolated and would keep its address forever."""
     cluster = ClusterView({}, ["b"], {"a": host(1), "b": host(2, conflicts=FOUND_AT_A)}, abandoned=["a"])
 
-    (found,) = NodeElection("b", cluster, PoolRules()).choices([web("a")])
+    (found,) = elect_all(NodeElection("b", cluster, PoolRules()), [web("a")])
 
     assert found.here
 
@@ -146,7 +147,7 @@ def test_a_node_that_stays_unready_gives_way() -> None:
 
 def test_a_short_silence_is_a_disturbance() -> None:
     """A short silence counts as a disturbance, so a node announces again although it never learned of it."""
-    assert election("a").reachability_summary() != election("a", b=host(2, silences=1)).reachability_summary()
+    assert election("a").reachability != election("a", b=host(2, silences=1)).reachability
 
 
 @pytest.mark.parametrize(
@@ -157,4 +158,4 @@ def test_connections_go_on_to_a_running_node(address: str, live: str, previous: 
     """Existing connections are forwarded to a running previous holder, at its address of the same family."""
     made = election("b", live)
 
-    assert previous == made.with_previous(made.choices([web("b", address)])[0], "a").previous
+    assert previous == made.with_previous(elect_all(made, [web("b", address)])[0], "a").previous

@@ -1,7 +1,7 @@
 """
 Watches the Services whose addresses nodes announce, their endpoints, and the API server's addresses.
 
-The result is a `Snapshot`, which is an input of the election and is also stored on disk. Without the RBAC
+Their changes are an input of the election, and a `Snapshot` of them is stored on disk. Without the RBAC
 permissions in `deploy/services`, nothing is watched (see `permissions`).
 """
 
@@ -76,13 +76,22 @@ class Snapshot(NamedTuple):
     servers: Sequence[str] = ()
     """The addresses of the API server."""
     hosts: Mapping[str, str] = {}
-    """The address of each member that has a profile, by name. It is set only in the copy on disk."""
+    """The address of each member that has a profile, by name."""
     calico: Sequence[CalicoDetection] = ()
     """
-    Calico's address autodetection, which `ElectionLoop` fills in.
+    Calico's address autodetection.
 
     It is stored because, after a reboot, addresses can be added before the Node has been read.
     """
+
+
+class ServiceChanges(NamedTuple):
+    """What `ServiceCache` has learned since it was last asked."""
+
+    services: Mapping[str, AnnouncedService | None]
+    """The Services that may have changed, by name. None stands for one that is not announced."""
+    servers: Sequence[str]
+    """All addresses of the API server."""
 
 
 class _RevokedError(Exception):
@@ -95,23 +104,32 @@ class _UnsupportedError(Exception):
 
 class ServiceCache:
     """
-    Keeps a `Snapshot` up to date while `follow` runs.
+    Collects the changes to the announced Services while `follow` runs.
 
     Args:
         client: The API client, with the RBAC permissions of the daemon's pod.
-        changed: Called when `snapshot` or `last_error` may have changed.
+        changed: Called when the result of `take_changes` or `last_error` may have changed.
         revoked_after_s: Seconds of denied requests after which the permissions count as revoked.
+        known: The names of the Services that the caller already has. The first changes include them.
     """
 
     def __init__(
-        self, client: Client, changed: Callable[[], None], revoked_after_s: float = REVOKED_AFTER_S
+        self,
+        client: Client,
+        changed: Callable[[], None],
+        revoked_after_s: float = REVOKED_AFTER_S,
+        known: Iterable[str] = (),
     ) -> None:
         self._client = client
         self._changed = changed
         self._revoked_after_s = revoked_after_s
-        self._objects: dict[str, dict[str, Object]] = {}
-        """The objects of each watch, by watch name and then UID. A watch appears with its first list."""
-        self._endpoints = EndpointCache(self._watch_slices, self._service_names)
+        self._services: dict[str, AnnouncedService] | None = None
+        """The announced Services without their endpoints, by name. None until they are listed."""
+        self._servers: dict[str, Object] | None = None
+        """The EndpointSlices of the API server, by UID. None until they are listed."""
+        self._pending = set(known)
+        """The names of the Services for the next `take_changes`."""
+        self._endpoints = EndpointCache(self._watch_slices, self._pending.update)
         self._allowed = asyncio.Event()
         """Set once the Services have been listed."""
         self._is_disabled = False
@@ -122,19 +140,18 @@ class ServiceCache:
         self.is_forbidden = False
         """Whether `last_error` is caused by missing permissions."""
 
-    def snapshot(self) -> Snapshot | None:
-        """Returns the current state, or None until all initial lists have arrived."""
-        objects = self._objects
-        texts = [text for part in objects.get("servers", {}).values() for text in part["addresses"]]
-        if self._is_disabled or objects.get("services") == {}:
-            return Snapshot((), tuple(sorted(set(texts))))
-        if not objects.keys() >= {"services", "servers"}:
-            return None
-        services = self._endpoints.attach(item["service"] for item in objects["services"].values())
-        if services is None:
-            return None
-        texts += _parse_addresses([urlsplit(self._client.access.server).hostname])
-        return Snapshot(services, sorted(set(texts)))
+    def take_changes(self) -> ServiceChanges | None:
+        """Returns the changes since the last call, or None until all initial lists have arrived."""
+        texts = [text for part in (self._servers or {}).values() for text in part["addresses"]]
+        services: dict[str, AnnouncedService | None] = dict.fromkeys(self._pending)
+        if not self._is_disabled and self._services != {}:
+            if self._services is None or self._servers is None or not self._endpoints.is_complete:
+                return None
+            texts += _parse_addresses([urlsplit(self._client.access.server).hostname])
+            for name in self._pending & self._services.keys():
+                services[name] = self._endpoints.attach(self._services[name])
+        self._pending.clear()
+        return ServiceChanges(services, sorted(set(texts)))
 
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
@@ -153,7 +170,7 @@ class ServiceCache:
                     await asyncio.wait([watch_task])
                 watch_task = None
                 self._disable()
-            if "services" not in self._objects:
+            if self._services is None:
                 self.last_error, self.is_forbidden = f"{_ADVICE}: this daemon may not watch them", True
                 self._changed()
 
@@ -169,7 +186,7 @@ class ServiceCache:
     async def _run_watches(self) -> None:
         """Runs all watches, and restarts them with an empty cache after the permissions were revoked."""
         while True:
-            self._endpoints = EndpointCache(self._watch_slices, self._service_names)
+            self._endpoints = EndpointCache(self._watch_slices, self._pending.update)
             self._allowed.clear()
             try:
                 async with asyncio.TaskGroup() as group:
@@ -187,11 +204,9 @@ class ServiceCache:
 
     def _disable(self) -> None:
         """Drops all cached objects, because the daemon may no longer watch Services."""
-        self._objects, self._is_disabled = {}, True
+        self._pending.update(self._services or ())
+        self._services, self._servers, self._is_disabled = None, None, True
         self._changed()
-
-    def _service_names(self) -> list[str]:
-        return [item["service"].name for item in self._objects["services"].values()]
 
     async def _watch_slices(self, labels: str, version: str, note: Callable[[Changes], None]) -> None:
         await self._watch(_SLICE_QUERIES, reduce_slice, note, labels, version=version)
@@ -240,15 +255,24 @@ class ServiceCache:
             await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
 
     def _note_services(self, changes: Changes) -> None:
-        announced = [item for item in changes.items if "service" in item]
-        others = [item for item in changes.items if "service" not in item]
-        changes = changes._replace(items=announced, deleted=[*changes.deleted, *others])
-        changes.apply_to(self._objects.setdefault("services", {}))
+        services = self._services = self._services or {}
+        announced = {item["service"].name: item["service"] for item in changes.items if "service" in item}
+        names = services.keys() if changes.version else {*map(_name_of, (*changes.items, *changes.deleted))}
+        removed = names - announced.keys()
+        for name in removed:
+            services.pop(name, None)
+        services.update(announced)
+        self._pending.update(announced, removed)
+        self._endpoints.update_wanted(announced, removed)
         self._allowed.set()
-        self._endpoints.wake()
 
     def _note_servers(self, changes: Changes) -> None:
-        changes.apply_to(self._objects.setdefault("servers", {}))
+        self._servers = self._servers or {}
+        changes.apply_to(self._servers)
+
+
+def _name_of(item: Object) -> str:
+    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
 
 
 def _reduce_service(item: Object) -> Object:
@@ -260,7 +284,7 @@ def _reduce_service(item: Object) -> Object:
     # Without a selector, an endpoint is assumed to exist until the Service has an EndpointSlice.
     endpoints = () if spec.get("selector") else ("",)
     is_local = spec.get("externalTrafficPolicy") == "Local"
-    name = f"{metadata['namespace']}/{metadata['name']}"
+    name = _name_of(item)
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if kube_proxy_skip_label(item) else ports_of(item)
     service = AnnouncedService(name, addresses, is_local, endpoints, ports, metadata["creationTimestamp"])

@@ -23,6 +23,7 @@ from zlib import crc32
 from weaveipam.core.protocol.node_profile import Address, Link, Network, NodeProfile
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
+from weaveipam.daemon.kubernetes.services.layout import Layout
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 from weaveipam.kube.service_status import Announcers
 
@@ -102,6 +103,10 @@ class PoolRules:
         self._selectors = {entry.selector for entry in all_entries if entry.selector}
         self._interfaces = {pattern for entry in all_entries for pattern in entry.interfaces}
 
+    def has_ranges_of(self, other: PoolRules) -> bool:
+        """Returns whether `of` has the same results as for other rules."""
+        return self._ranges == other._ranges
+
     def of(self, address: Address, others: tuple[Announcers, ...]) -> Rule:
         """
         Returns the rule for an address.
@@ -177,18 +182,15 @@ class Segment(NamedTuple):
 class Candidates:
     """Computes and caches the candidate nodes for addresses, for one view of the cluster."""
 
-    def __init__(self, cluster: ClusterView, presence: Presence) -> None:
+    def __init__(self, cluster: ClusterView, presence: Presence, layouts: Mapping[str, Layout]) -> None:
         self._presence = presence
-        self._profiles = profiles = cluster.profiles
+        self._profiles = cluster.profiles
         self._live = cluster.live
         self._hosts = cluster.hosts
         self._links: dict[Network, list[tuple[str, Link]]] = {}
-        for name, node in profiles.items():
-            for link in node.links:
-                if link.state == "unused":
-                    continue
-                for network in link.networks:
-                    self._links.setdefault(network, []).append((name, link))
+        for name, layout in layouts.items():
+            for network, link in layout.networks:
+                self._links.setdefault(network, []).append((name, link))
         self._lengths = sorted({(network.version, network.prefixlen) for network in self._links})
         self._segments: dict[tuple[Rule, tuple[Network, ...] | None], Segment] = {}
         self._selections: dict[Rule, dict[str, Announcers]] = {}
@@ -201,20 +203,47 @@ class Candidates:
 
     def local(self, rule: Rule, address: Address) -> Segment:
         """Returns the candidates for a local address."""
-        key = (rule, self.networks_of(address))
-        if key not in self._segments:
-            self._segments[key] = self._build_segment(rule, self._choose_links(*key))
-        return self._segments[key]
+        return self._segment(rule, self.networks_of(address))
 
     def remote(self, rule: Rule) -> Segment:
         """Returns the candidates for a remote address."""
-        if (rule, None) not in self._segments:
+        return self._segment(rule, None)
+
+    def changed_networks(self, earlier: Candidates) -> set[Network]:
+        """Returns the networks that have appeared or disappeared since an earlier view of the cluster."""
+        return set(self._links) ^ set(earlier._links)
+
+    def changed_nodes(self, earlier: Candidates) -> set[str] | None:
+        """
+        Returns the nodes whose interface or steadiness differs in a segment that an earlier view has used.
+
+        Returns None if the support for incumbents differs, because that affects all nodes.
+        """
+        names: set[str] = set()
+        for (rule, networks), before in earlier._segments.items():
+            if any(network not in self._links for network in networks or ()):
+                continue
+            after = self._segment(rule, networks)
+            if before.supports_incumbents != after.supports_incumbents:
+                return None
+            names |= before.steady ^ after.steady
+            names.update(name for name, _ in before.devices.items() ^ after.devices.items())
+        return names
+
+    def _segment(self, rule: Rule, networks: tuple[Network, ...] | None) -> Segment:
+        """Returns the candidates for the local addresses in `networks`, or for remote addresses if None."""
+        if segment := self._segments.get((rule, networks)):
+            return segment
+        if networks is None:
             links = dict.fromkeys(self._select_nodes(rule), Link(""))
-            self._segments[rule, None] = self._build_segment(rule, links)
-        return self._segments[rule, None]
+        else:
+            links = self._choose_links(rule, networks)
+        return self._segments.setdefault((rule, networks), self._build_segment(rule, links))
 
     def _select_nodes(self, rule: Rule) -> dict[str, Announcers]:
         """Returns the nodes that a rule selects, each with the first entry that selects it."""
+        if rule not in self._selections and not rule.entries[0].selector:
+            self._selections[rule] = dict.fromkeys(self._profiles, rule.entries[0])
         if rule not in self._selections:
             matches = ((name, rule.entry_of(node)) for name, node in self._profiles.items())
             self._selections[rule] = {name: entry for name, entry in matches if entry is not None}
@@ -245,7 +274,7 @@ class Candidates:
         host = self._hosts.get(name)
         links = [link for link in self._profiles[name].links if link.hardware and _allows(entry, link)]
         main = [link for link in links if link.is_default]
-        main = main or [link for link in links if any(own.ip == host for own in link.addresses)]
+        main = main or [link for link in links if any(str(own.ip) == host for own in link.addresses)]
         return [*main, *links] if entry.interfaces else main
 
     def _build_segment(self, rule: Rule, links: Mapping[str, Link]) -> Segment:
@@ -255,6 +284,7 @@ class Candidates:
         live = [name for name in included if name in self._live]
         running = [name for name in live if nodes[name].is_running]
         up = {name: links[name].name for name in running if links[name].state != "down"}
+        unplugged = [f"{links[name].name} of {name}" for name in running if name not in up]
         named = f"named {rule.names}" if rule.names else "in its network"
         conditions = (
             (any(node.is_running for node in nodes.values()), "weaveipam routes runs on no node. Start it"),
@@ -266,10 +296,10 @@ class Candidates:
             (included, f"its nodes have the label {EXCLUDED}. Remove it, or set routes.ignore_exclude_label"),
             (live, f"its nodes are down: {_abbreviate(included)}"),
             (running, f"weaveipam routes does not run on {_abbreviate(live)}. Start it"),
-            (up, f"the link is down: {_abbreviate([f'{links[name].name} of {name}' for name in running])}"),
+            (up, f"the link is down: {_abbreviate(unplugged)}"),
         )
         silent = self._presence.quiet if rule.is_fast else self._presence.silent
-        responsive = frozenset(name for name in up if not has_any(links[name], silent))
+        responsive = frozenset(name for name in up if not (silent and has_any(links[name], silent)))
         allowed = frozenset(name for name in included if links[name].state != "down")
         steady = (name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")

@@ -19,20 +19,26 @@ eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a re
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from functools import cached_property, lru_cache
 from ipaddress import ip_address, ip_network
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, TypeVar
 
 from weaveipam.client import responses
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule, Segment
+from weaveipam.daemon.kubernetes.services.layout import Layout, layout_of
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink
 from weaveipam.kube.service_status import Announced, Announcers
 
+K = TypeVar("K")
+V = TypeVar("V")
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 _parse_address = lru_cache(maxsize=1 << 14)(ip_address)
@@ -104,18 +110,35 @@ class NodeChoice(NamedTuple):
         }
 
 
+class ViewChanges(NamedTuple):
+    """The differences between two views of the cluster."""
+
+    nodes: set[str]
+    """The nodes that have changed. They affect the choices that they are behind (see `nodes_behind`)."""
+    addresses: set[str]
+    """The addresses that have a new role, or that a node has started or stopped to hold or to report."""
+    networks: set[Network]
+    """The networks that have appeared or disappeared. They affect the addresses in them."""
+
+
 class NodeElection:
-    """The election that the daemon `me` runs for one view of the cluster."""
+    """
+    The election that the daemon `me` runs for one view of the cluster.
+
+    `choose` elects for one address. `update_holdings`, `changes_since` and `nodes_behind` show which choices
+    a change can affect, so they must cover everything that `choose` reads.
+    """
 
     def __init__(self, me: str, cluster: ClusterView, rules: PoolRules) -> None:
         self._me = me
-        self._profiles = profiles = cluster.profiles
+        self._profiles = profiles = dict(cluster.profiles)
         self._rules = rules
-        self._cluster = cluster
-        self._presence = Presence(me, cluster)
-        self._candidates = Candidates(cluster, self._presence)
+        self._cluster = cluster = cluster._replace(profiles=profiles)
+        self.presence = Presence(me, cluster)
+        self._layouts = {name: layout_of(node.links) for name, node in profiles.items()}
+        self._candidates = Candidates(cluster, self.presence, self._layouts)
         self._unknown = _UnknownNodes(me, cluster)
-        self._owners = _owners(me, cluster)
+        self._owners = _owners(me, cluster, self._layouts)
         gateways = [*cluster.gateways, *(gateway for node in profiles.values() for gateway in node.gateways)]
         self._roles = {
             **dict.fromkeys(gateways, "the gateway of a node"),
@@ -124,7 +147,8 @@ class NodeElection:
         """A description of each gateway address and API server address. Services must not use them."""
         self._needing_endpoints = frozenset(name for name, node in profiles.items() if node.needs_endpoints)
         """The nodes that announce a remote address only while its Service has a ready endpoint."""
-        self._remote_nodes: dict[Rule, frozenset[str]] = {}
+        self._remote_nodes: dict[tuple[Rule, bool], frozenset[str]] = {}
+        """The candidates for remote addresses, by rule and by whether the address has a ready endpoint."""
         self._failures: dict[Address, dict[str, str]] = {}
         """Why nodes have failed to add an address, by address and then node name."""
         self._terms: dict[str, dict[str, int]] = {}
@@ -135,16 +159,93 @@ class NodeElection:
             for address, why in node.failures.items():
                 self._failures.setdefault(address, {})[name] = why
 
+    def update_holdings(self, name: str, profile: NodeProfile | None) -> set[str] | None:
+        """
+        Replaces a node's profile if it differs only in facts about single addresses, and returns those.
+
+        If the profile differs in more, nothing is replaced and None is returned. That needs a new election.
+        """
+        before = self._profiles.get(name)
+        if before is None or profile is None:
+            return set() if before is profile else None
+        if _without_holdings(before) != _without_holdings(profile):
+            return None
+        self._profiles[name] = profile
+        if name == self._me:
+            self.presence.own = profile
+        _update_index(self._terms, name, before.terms or {}, profile.terms or {})
+        _update_index(self._failures, name, before.failures, profile.failures)
+        return _changed_holdings(before, profile)
+
+    def changes_since(self, earlier: NodeElection) -> ViewChanges | None:
+        """Returns how this view differs from an earlier one, or None if that may affect every choice."""
+        if self._unknown.nodes or earlier._unknown.nodes or not self._rules.has_ranges_of(earlier._rules):
+            return None
+        nodes = self._candidates.changed_nodes(earlier._candidates)
+        if nodes is None or not self._unknown.has_subnets_of(earlier._unknown):
+            return None
+        nodes |= self.presence.absent ^ earlier.presence.absent
+        if not self.presence.has_own_state_of(earlier.presence):
+            nodes.add(self._me)
+        addresses = {*self._owners} ^ {*earlier._owners}
+        addresses.update(map(str, {*self._roles} ^ {*earlier._roles}))
+        for name in self._profiles.keys() | earlier._profiles.keys():
+            before, after = earlier._profiles.get(name), self._profiles.get(name)
+            if before != after:
+                nodes.add(name)
+                addresses |= _changed_holdings(before or NodeProfile(), after or NodeProfile())
+        return ViewChanges(nodes, addresses, self._candidates.changed_networks(earlier._candidates))
+
+    def nodes_behind(
+        self, choice: NodeChoice, services: Sequence[AnnouncedService]
+    ) -> Collection[str] | None:
+        """
+        Returns the only nodes whose changes can alter a choice, or None if any node's can.
+
+        An ordinary local address is with a steady node that is an incumbent, or else has an endpoint. Only
+        another holder, or another node with an endpoint, can then take it. A remote address is announced
+        while one candidate remains.
+        """
+        address = _parse_address(choice.address)
+        if choice.address in self._owners or address in self._roles:
+            return None
+        endpoints = [node for service in services for node in service.endpoints]
+        if not endpoints and (choice.mode == "local" or any(service.is_local for service in services)):
+            return ()
+        rule = self._rules.of(address, services[0].announcers)
+        if choice.mode == "remote":
+            if choice.here:
+                return (self._me,)
+            witness = next(iter(self._remote_candidates(address, rule, services)), None)
+            return None if witness is None else (self._me, witness)
+        segment, node = self._candidates.local(rule, address), choice.chosen
+        if node not in segment.steady or address in self._profiles[node].conflicts:
+            return None
+        holders = self._terms.get(choice.address, {})
+        if node in self._incumbents(holders, segment, services):
+            return tuple(holders)
+        return (*holders, *endpoints) if node in endpoints else None
+
+    def rival_terms(self, addresses: Iterable[str]) -> dict[str, int]:
+        """Returns the highest term among the other nodes for each of these addresses that they hold."""
+        rivals: dict[str, int] = {}
+        for address in addresses:
+            for name, term in self._terms.get(address, {}).items():
+                if name != self._me:
+                    rivals[address] = max(term, rivals.get(address, term))
+        return rivals
+
+    @cached_property
     def in_use(self) -> dict[str, str]:
         """
-        Returns the addresses that the controller must not assign, each with a description of its role.
+        The addresses that the controller must not assign, each with a description of its role.
 
         Node addresses are omitted, because kube-proxy serves them without an announcement.
         """
         return {
             str(address): role
             for address, role in self._roles.items()
-            if address not in self._owners and not address.is_link_local
+            if str(address) not in self._owners and not address.is_link_local
         }
 
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
@@ -160,47 +261,41 @@ class NodeElection:
         addresses = (
             str(own.ip)
             for link in self._profiles[node].links
-            if link.state != "down" and link.hardware and node not in self._presence.absent
+            if link.state != "down" and link.hardware and node not in self.presence.absent
             for own in link.addresses
             if own.version == version and own.network in networks
         )
         return choice._replace(previous=next(addresses, None))
 
-    def reachability_summary(self) -> list[object]:
+    @cached_property
+    def reachability(self) -> str:
         """
-        Returns a JSON value that summarizes which nodes are reachable.
+        A hash of which nodes are reachable.
 
-        The value changes after every failure or partition during which two nodes may have announced the same
+        It changes after every failure or partition during which two nodes may have announced the same
         address.
         """
         results = ((name, node.probe_results) for name, node in self._profiles.items())
         counts = sorted(
             (name, probe_results.silences) for name, probe_results in results if probe_results.silences
         )
-        unresponsive = sorted(map(str, self._presence.unresponsive))
-        return [sorted(self._cluster.live), sorted(self._presence.absent), unresponsive, counts]
+        unresponsive = sorted(map(str, self.presence.unresponsive))
+        summary = [sorted(self._cluster.live), sorted(self.presence.absent), unresponsive, counts]
+        return hashlib.sha256(json.dumps(summary).encode()).hexdigest()[:16]
 
-    def watched(self, choices: Collection[NodeChoice]) -> list[WatchedLink]:
-        """Returns the links of other hosts that this node probes, given the results of the election."""
-        chosen = {(choice.chosen, choice.device) for choice in choices if choice.chosen}
-        fast = {choice.node for choice in choices if choice.is_fast}
+    def watched(
+        self, chosen: AbstractSet[tuple[str | None, str | None]], fast: Collection[str | None]
+    ) -> list[WatchedLink]:
+        """Returns the links of other hosts that this node probes. See `Circles.watched` for the arguments."""
         return self._circles.watched(chosen, fast) if chosen else []
 
     @cached_property
     def _circles(self) -> Circles:
-        return Circles(self._me, self._cluster, self._presence)
+        return Circles(self._me, self._cluster, self.presence, self._layouts)
 
-    def choices(self, services: Iterable[AnnouncedService]) -> list[NodeChoice]:
-        """Returns the choice for each address, in the order of the Services' names."""
-        by_address: dict[str, tuple[Announced, list[AnnouncedService]]] = {}
-        for service in sorted(services, key=lambda service: service.name):
-            for announced in service.addresses:
-                by_address.setdefault(announced.address, (announced, []))[1].append(service)
-        return [self._choose(announced, users) for announced, users in by_address.values()]
-
-    def _choose(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
-        """Returns the choice for one address, which all of `services` share."""
-        address = ip_address(announced.address)
+    def choose(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
+        """Returns the choice for one address, which all of `services` share. They are sorted by name."""
+        address = _parse_address(announced.address)
         mode = announced.mode
         if mode == "auto":
             is_local = self._candidates.networks_of(address) or self._unknown.segment_of(announced)
@@ -209,7 +304,7 @@ class NodeElection:
         choice = NodeChoice(
             announced.address, names, mode, announced.length, announced.skips_dad, _combined_ports(services)
         )
-        owner = self._owners.get(address)
+        owner = self._owners.get(choice.address)
         # A node reports a failure if its kubelet has taken a Service address as the node's own.
         if owner and address not in self._failures:
             return self._choose_for_node_address(choice._replace(owner=owner), owner, services)
@@ -221,7 +316,7 @@ class NodeElection:
             return self._choose_remote(choice, rule, services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
-        has_holder = address in self._presence.own.held or choice.address in self._terms
+        has_holder = address in self.presence.own.held or choice.address in self._terms
         if not has_holder and (node := self._unknown.announcer(announced, services)):
             return choice._replace(
                 node=node, chosen=node, announced=True, why=_explain_choice(node, services)
@@ -245,7 +340,7 @@ class NodeElection:
         self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a local address by electing one node."""
-        address = ip_address(choice.address)
+        address = _parse_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
         ranks = (segment.steady, segment.responsive, segment.nodes)
@@ -291,7 +386,7 @@ class NodeElection:
         if (
             has_failed
             or holder not in segment.allowed
-            or not (is_profile_late or holder in self._presence.absent)
+            or not (is_profile_late or holder in self.presence.absent)
         ):
             return False
         incumbents = self._incumbents({holder: YIELDING, **terms}, segment, services)
@@ -302,7 +397,7 @@ class NodeElection:
         self, choice: NodeChoice, node: str, segment: Segment, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a local address, using the probe results of the elected `node`."""
-        address, presence, is_me = _parse_address(choice.address), self._presence, node == self._me
+        address, presence, is_me = _parse_address(choice.address), self.presence, node == self._me
         is_isolated = is_me and choice.device in presence.own.probe_results.isolated
         if is_isolated and address not in presence.own.held:
             why = (
@@ -334,28 +429,36 @@ class NodeElection:
         self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a remote address, which all eligible nodes announce."""
-        segment = self._candidates.remote(rule)
-        failures = self._failures.get(ip_address(choice.address), {})
-        if rule not in self._remote_nodes:
-            self._remote_nodes[rule] = segment.nodes | self._unknown.nodes
-        nodes = self._remote_nodes[rule].difference(failures) if failures else self._remote_nodes[rule]
-        is_local = any(service.is_local for service in services)
-        if not any(service.endpoints for service in services):
-            if is_local:
-                nodes = frozenset()
-            elif self._needing_endpoints:
-                nodes = nodes - self._needing_endpoints
-            if not nodes:
-                return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
-        elif (required := _required_nodes(services)) is not None:
-            nodes &= required
+        address = _parse_address(choice.address)
+        nodes = self._remote_candidates(address, rule, services)
+        if not nodes and not any(service.endpoints for service in services):
+            return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         if not nodes:
-            return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
+            why = self._candidates.remote(rule).why_none or _explain_no_node(self._failures.get(address, {}))
+            return choice._replace(why=why, reason="NoNode")
+        is_local = any(service.is_local for service in services)
         which = "nodes with a ready endpoint" if is_local else "all nodes"
         why = f"{which} have it" + (f", if they have the labels {rule.labels}" if rule.labels else "")
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
             why = f"this node has the label {EXCLUDED}"
         return choice._replace(here=self._me in nodes, announced=True, why=why)
+
+    def _remote_candidates(
+        self, address: Address, rule: Rule, services: Sequence[AnnouncedService]
+    ) -> frozenset[str]:
+        """Returns the nodes that announce a remote address."""
+        has_endpoints = any(service.endpoints for service in services)
+        if not has_endpoints and any(service.is_local for service in services):
+            return frozenset()
+        if (rule, has_endpoints) not in self._remote_nodes:
+            nodes = self._candidates.remote(rule).nodes | self._unknown.nodes
+            self._remote_nodes[rule, has_endpoints] = (
+                nodes if has_endpoints else nodes - self._needing_endpoints
+            )
+        nodes = self._remote_nodes[rule, has_endpoints]
+        if (required := _required_nodes(services)) is not None:
+            nodes &= required
+        return nodes.difference(self._failures[address]) if address in self._failures else nodes
 
 
 class _UnknownNodes:
@@ -378,8 +481,16 @@ class _UnknownNodes:
         self._links = [link.networks for link in links if link.state != "unused"]
         self._all = frozenset(nodes)
         self._segments: dict[tuple[Network, ...], frozenset[str]] = {}
-        self._ranks: dict[frozenset[str], tuple[frozenset[str], frozenset[str]]] = {}
-        """The ready nodes and the live nodes of each segment, by the set of all its nodes."""
+        self._ranks: dict[frozenset[str], list[frozenset[str]]] = {}
+        """
+        The nodes of each segment that are `_in_gossip`, ready and live, by the set of all its nodes.
+
+        The addresses of a segment must share these sets, because `Rendezvous` keeps one for each address.
+        """
+
+    def has_subnets_of(self, earlier: _UnknownNodes) -> bool:
+        """Returns whether `segment_of` finds nodes in the same subnets as it did in an earlier view."""
+        return all(bool(nodes) == bool(self._nodes_in(key)) for key, nodes in earlier._segments.items())
 
     def segment_of(self, announced: Announced) -> frozenset[str]:
         """
@@ -388,7 +499,7 @@ class _UnknownNodes:
         If this node has an interface on that segment, all networks of the interface identify the segment.
         Otherwise, the address's subnet does.
         """
-        address = ip_address(announced.address)
+        address = _parse_address(announced.address)
         matching_links = [(net.prefixlen, link) for link in self._links for net in link if address in net]
         if matching_links:
             # No node address is known in the networks of a secondary interface, so all nodes count there.
@@ -412,20 +523,57 @@ class _UnknownNodes:
         required = _required_nodes(services)
         segment = self.segment_of(announced)
         if segment not in self._ranks:
-            self._ranks[segment] = segment & self._ready, segment & self._live
-        node = _elect_node(
-            announced.address, services, required, [segment & self._in_gossip, *self._ranks[segment]], {}
-        )
+            self._ranks[segment] = [segment & nodes for nodes in (self._in_gossip, self._ready, self._live)]
+        node = _elect_node(announced.address, services, required, self._ranks[segment], {})
         return node if node in self.nodes else None
 
 
-def _owners(me: str, cluster: ClusterView) -> dict[Address, str]:
+def _without_holdings(node: NodeProfile) -> NodeProfile:
+    """Returns the part of a profile that is not about single addresses."""
+    return node._replace(
+        terms=None if node.terms is None else {},
+        conflicts={},
+        failures={},
+        held=frozenset(),
+        is_holding=node.is_holding and not node.is_ready,  # it matters only while the pod is replaced
+    )
+
+
+def _changed_holdings(before: NodeProfile, after: NodeProfile) -> set[str]:
+    """Returns the addresses about which two profiles of a node differ."""
+    addresses = (
+        *_changed_keys(before.terms or {}, after.terms or {}),
+        *_changed_keys(before.conflicts, after.conflicts),
+        *_changed_keys(before.failures, after.failures),
+        *(before.held ^ after.held),
+    )
+    return set(map(str, addresses))
+
+
+def _changed_keys(before: Mapping[K, object], after: Mapping[K, object]) -> set[K]:
+    return {key for key, _ in before.items() ^ after.items()}
+
+
+def _update_index(
+    index: dict[K, dict[str, V]], name: str, before: Mapping[K, V], after: Mapping[K, V]
+) -> None:
+    """Replaces the values of the node `name` in an index by address and then node name."""
+    for address in _changed_keys(before, after):
+        values = index.setdefault(address, {})
+        if address in after:
+            values[name] = after[address]
+        else:
+            del values[name]
+        if not values:
+            del index[address]
+
+
+def _owners(me: str, cluster: ClusterView, layouts: Mapping[str, Layout]) -> dict[str, str]:
     """Returns the name of the node to which each node address belongs."""
-    links = ((name, link) for name, node in cluster.profiles.items() for link in node.links)
     return {
-        **{own.ip: name for name, link in links for own in link.addresses},
+        **{address: name for name, layout in layouts.items() for address in layout.addresses},
         **{address: name for name, address in cluster.hosts.items()},
-        **{_parse_address(text): name for name, node in cluster.nodes.items() for text in node.addresses},
+        **{text: name for name, node in cluster.nodes.items() for text in node.addresses},
         **dict.fromkeys(cluster.reported, me),
     }
 

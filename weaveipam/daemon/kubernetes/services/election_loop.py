@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from weaveipam.client.responses import CalicoDetection
@@ -24,12 +24,16 @@ from weaveipam.core.protocol.requests.status import (
     GetMembers,
     GetServicePools,
     MemberList,
-    MemberView,
     ServicePools,
 )
-from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.announcements import EncodedResponse, encoded_response
-from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, ServiceCache, read_snapshot, write_snapshot
+from weaveipam.daemon.kubernetes.services.cache import (
+    FILE_NAME,
+    ServiceCache,
+    Snapshot,
+    read_snapshot,
+    write_snapshot,
+)
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.kube.client import Client
@@ -76,28 +80,30 @@ class ElectionLoop:
         self._due = asyncio.Event()
         self._new_report = asyncio.Event()
         self._needs_store = asyncio.Event()
-        self._services = ServiceCache(client, self._note_change)
-        self._has_changed = False
-        """Whether the Services may differ from `_snapshot`. A new snapshot is slow in a large cluster."""
         stored = read_snapshot(self._file)
-        self._snapshot = stored and stored._replace(hosts={})
-        self._state = ElectionState(name, stored.hosts if stored else {}, time.monotonic())
+        self._stored = None if stored is None else {service.name: service for service in stored.services}
+        """The Services from the disk, until the first step has taken them."""
+        self._services = ServiceCache(client, self._due.set, known=self._stored or ())
+        stored = stored or Snapshot(())
+        self._state = ElectionState(name, stored.hosts, time.monotonic())
         self._report: tuple[NodeProfile | None, float] = None, -math.inf
         """The latest report from `weaveipam routes`, and when it arrived."""
-        self._inputs = Inputs(None, None)
-        """The inputs from which `_response` was computed."""
-        self._response = encoded_response(name, why=self._services.last_error)
-        self._response_updated = asyncio.Condition()
+        self._inputs = Inputs(None, None, servers=stored.servers, calico=stored.calico)
+        """The inputs of the latest step."""
+        self._stepped = asyncio.Condition()
+        """Its lock is held during each step, because the step changes `_state` in another thread."""
+        self._outage_count: int | None = None
         self._outages = OutageTimer()
 
     def has(self, address: str) -> bool:
         """Returns whether an address, in canonical form, belongs to a Service."""
-        services = self._snapshot.services if self._snapshot else ()
-        return any(entry.address == address for service in services for entry in service.addresses)
+        if self._stored:
+            return any(entry.address == address for item in self._stored.values() for entry in item.addresses)
+        return self._state.results.has(address)
 
     def outages(self) -> int | None:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
-        return None if self._response.outages is None else len(self._response.outages)
+        return self._outage_count
 
     def announcing(self) -> AnnouncementState:
         """Returns the state of the announcements, for `weaveipam check`."""
@@ -113,10 +119,12 @@ class ElectionLoop:
 
         Without any Services, the election can wait for the next report.
         """
-        if self._has_services or self._inputs.members is None:
+        if self._state.results.services or self._inputs.members is None:
             self._due.set()
 
-    async def poll(self, report: NodeProfile | None, after: str | None, wait_s: float) -> EncodedResponse:
+    async def poll(
+        self, report: NodeProfile | None, after: str | None, wait_s: float, since: str | None = None
+    ) -> bytes:
         """
         Records a report from `weaveipam routes`, and long-polls for the result of the election.
 
@@ -126,18 +134,19 @@ class ElectionLoop:
             report: The node's profile as `weaveipam routes` sees it, or None to keep the previous report.
             after: The version of the response that the client already has.
             wait_s: Seconds to wait for a response with a different version.
+            since: The version since which the client wants the changes, or None for all addresses.
         """
         if report is not None:
             self._report = report, time.monotonic()
             self._new_report.set()
             self._due.set()
         reported_at = self._report[1]
-        async with self._response_updated:
-            await self._response_updated.wait_for(lambda: self._inputs.reported_at >= reported_at)
+        async with self._stepped:
+            await self._stepped.wait_for(lambda: self._inputs.reported_at >= reported_at)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s):
-                    await self._response_updated.wait_for(lambda: self._response.version != after)
-        return self._response
+                    await self._stepped.wait_for(lambda: self._state.table.version != after)
+            return self._state.table.encode(since)
 
     async def follow(self) -> None:
         """Watches the Services, runs the elections and stores the snapshots, until cancelled."""
@@ -152,14 +161,6 @@ class ElectionLoop:
                 await _wait(self._new_report, PAUSE_FACTOR * (time.process_time() - began_s))
                 await _wait(self._due, wake_at - time.monotonic())
 
-    @property
-    def _has_services(self) -> bool:
-        return self._snapshot is not None and bool(self._snapshot.services)
-
-    def _note_change(self) -> None:
-        self._has_changed = True
-        self._due.set()
-
     async def _watch_services(self) -> None:
         """Keeps the Service watches running. After a bug, failover continues with the last snapshot."""
         while True:
@@ -170,68 +171,71 @@ class ElectionLoop:
                 asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
             await asyncio.sleep(RESTART_S)
 
-    def _take_snapshot(self) -> None:
-        snapshot = self._services.snapshot() if self._has_changed else None
-        self._has_changed = False
-        snapshot = snapshot or self._snapshot
-        if snapshot is None:
-            return
-        calico = self.calico()
-        if calico is None:
-            calico = self._snapshot.calico if self._snapshot else ()
-        snapshot = snapshot._replace(calico=tuple(calico))
-        if snapshot != self._snapshot:
-            self._snapshot = snapshot
-            self._needs_store.set()
-
     async def _store_snapshots(self) -> None:
         while await self._needs_store.wait():
-            self._needs_store.clear()
-            assert self._snapshot is not None
-            await asyncio.to_thread(
-                write_snapshot, self._file, self._snapshot._replace(hosts=self._state.hosts)
-            )
+            async with self._stepped:
+                self._needs_store.clear()
+                services, inputs = [*self._state.results.services.values()], self._inputs
+                snapshot = Snapshot(services, inputs.servers, self._state.hosts, inputs.calico)
+            await asyncio.to_thread(write_snapshot, self._file, snapshot)
             await asyncio.sleep(STORE_S)
 
     async def _run_election(self) -> float:
         """Runs one step of the election and publishes its outcome. Returns when the next step is due."""
-        self._take_snapshot()
-        is_enabled = self._has_services or not self._services.is_forbidden
+        state, last = self._state, self._inputs
+        inputs, hosts = await self._read_inputs(), state.hosts
+        async with self._stepped:
+            outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
+            self._inputs, self._stored = inputs, None
+            if outcome.profile is not None:
+                await self._ask(SetProfile(outcome.profile))
+            self._stepped.notify_all()
+        has_changed = inputs.services or (inputs.servers, inputs.calico) != (last.servers, last.calico)
+        if inputs.services is not None and (has_changed or hosts is not state.hosts):
+            self._needs_store.set()
+        outages = state.table.outages()
+        self._outage_count = None if outages is None else len(outages)
+        self._outages.update(outages or (), time.monotonic())
+        return outcome.wake_at
+
+    async def _read_inputs(self) -> Inputs:
+        last, calico = self._inputs, self.calico()
+        services, servers = self._take_changes()
+        is_enabled = not self._services.is_forbidden or self._will_have_services(services or {})
         pools = await self._ask(GetServicePools())
-        inputs = Inputs(
-            self._snapshot,
+        return Inputs(
+            services,
             # After Services are disabled, fetch the members once more to withdraw this node's profile.
-            await self._read_members() if is_enabled or self._inputs.is_enabled else (),
-            pools if isinstance(pools, ServicePools) else self._inputs.pools,
+            await self._read_members() if is_enabled or last.is_enabled else MemberList(()),
+            pools if isinstance(pools, ServicePools) else last.pools,
             *self._report,
             is_ready=self._is_ready(),
             is_cordoned=self._is_cordoned(),
             node_addresses=self._reported(),
             is_enabled=is_enabled,
             last_error=self._services.last_error,
+            servers=servers,
+            calico=last.calico if calico is None else tuple(calico),
         )
-        hosts = self._state.hosts
-        outcome = await asyncio.to_thread(self._state.step, inputs, time.monotonic())
-        if hosts != self._state.hosts:
-            self._needs_store.set()
-        if outcome.profile is not None:
-            await self._ask(SetProfile(outcome.profile))
-        self._outages.update(outcome.response.outages or (), time.monotonic())
-        async with self._response_updated:
-            self._response, self._inputs = outcome.response, inputs
-            self._response_updated.notify_all()
-        return outcome.wake_at
 
-    async def _read_members(self) -> list[MemberView] | None:
-        """Returns the members that have not left or been removed. None if this daemon has no cluster."""
-        node, response = await self._ask(GetFormationStatus()), await self._ask(GetMembers())
-        if (
-            not isinstance(node, FormationStatus)
-            or not node.cluster_id
-            or not isinstance(response, MemberList)
-        ):
-            return None
-        return [view for view in response.members if not view.removed and view.state is not MemberState.LEFT]
+    def _take_changes(self) -> tuple[Mapping[str, AnnouncedService | None] | None, Sequence[str]]:
+        """Returns `Inputs.services` and `Inputs.servers` for the next step."""
+        changes, known = self._services.take_changes(), self._state.results.services
+        if changes is None:
+            return self._stored if self._inputs.services is None else {}, self._inputs.servers
+        services = {name: item for name, item in changes.services.items() if item != known.get(name)}
+        return services, changes.servers
+
+    def _will_have_services(self, changes: Mapping[str, AnnouncedService | None]) -> bool:
+        return any(changes.values()) or any(name not in changes for name in self._state.results.services)
+
+    async def _read_members(self) -> MemberList | None:
+        """Returns the members, or their changes since the last step. None if this daemon has no cluster."""
+        after = self._inputs.members.revision if self._inputs.members else None
+        node, response = await self._ask(GetFormationStatus()), await self._ask(GetMembers(after))
+        if isinstance(node, FormationStatus) and node.cluster_id and isinstance(response, MemberList):
+            return response
+        return None
 
 
 async def _wait(event: asyncio.Event, timeout_s: float) -> None:

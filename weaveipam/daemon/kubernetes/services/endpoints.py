@@ -55,60 +55,64 @@ class EndpointCache:
 
     Args:
         watch: Runs one watch of EndpointSlices.
-        wanted: Returns the Services to watch, as `NAMESPACE/NAME`.
+        changed: Called with the Services, as `NAMESPACE/NAME`, for which `attach` may have a new result.
     """
 
-    def __init__(self, watch: Watch, wanted: Callable[[], Iterable[str]]) -> None:
+    def __init__(self, watch: Watch, changed: Callable[[Iterable[str]], None]) -> None:
         self._watch = watch
-        self._wanted = wanted
+        self._changed = changed
+        self._wanted: dict[str, set[str]] = {}
+        """The Services to watch, by their names without a namespace."""
         self._batches: list[_Batch] = []
+        self._listed: set[str] = set()
+        """The `names` of all batches."""
+        self._slices: dict[str, dict[str, Object]] = {}
+        """The EndpointSlices of all batches, by Service and then UID."""
         self._due = asyncio.Event()
         self._initial: Collection[str] | None = None
         """The initial Service names whose endpoints have not been listed yet. None until `follow` has run."""
 
-    def wake(self) -> None:
-        """Schedules an update of the watches. Call it when the result of `wanted` may have changed."""
+    @property
+    def is_complete(self) -> bool:
+        """Whether the endpoints of the initial Services have been listed."""
+        return self._initial is not None and not self._initial
+
+    def update_wanted(self, added: Iterable[str], removed: Iterable[str]) -> None:
+        """Schedules the watches for new Services, and their end for others. Both are `NAMESPACE/NAME`."""
+        for name in added:
+            self._wanted.setdefault(_short_name(name), set()).add(name)
+        for name in removed:
+            namesakes = self._wanted.get(_short_name(name), set())
+            namesakes.discard(name)
+            if not namesakes:
+                self._wanted.pop(_short_name(name), None)
         self._due.set()
 
-    def attach(self, services: Iterable[AnnouncedService]) -> list[AnnouncedService] | None:
-        """
-        Returns the Services with their endpoints, or None until the initial lists are complete.
-
-        A Service that was added later is omitted until its endpoints are listed, so it delays no other.
-        """
-        if self._initial is None or self._initial:
+    def attach(self, service: AnnouncedService) -> AnnouncedService | None:
+        """Returns a Service with its endpoints, or None until they are listed, so it delays no other."""
+        if _short_name(service.name) not in self._listed:
             return None
-        ready: dict[str, set[str]] = {}
-        serving: dict[str, set[str]] = {}
-        for batch in self._batches:
-            for part in batch.slices.values():
-                ready.setdefault(part["service"], set()).update(part["ready"])
-                serving.setdefault(part["service"], set()).update(part["serving"])
-        listed = self._listed_names()
+        if service.name not in self._slices:
+            return service
+        parts = self._slices[service.name].values()
+        ready = {node for part in parts for node in part["ready"]}
         # Like kube-proxy, use terminating pods only if there are no others.
-        return [
-            service._replace(endpoints=sorted(ready[service.name] or serving[service.name]))
-            if service.name in ready
-            else service
-            for service in services
-            if _short_name(service.name) in listed
-        ]
+        return service._replace(
+            endpoints=sorted(ready or {node for part in parts for node in part["serving"]})
+        )
 
     async def follow(self) -> None:
-        """Keeps the watches in line with `wanted` until cancelled. Start it after the Services are listed."""
+        """Keeps the watches up to date until cancelled. Start it after the Services are listed."""
         async with asyncio.TaskGroup() as group:
             while await self._due.wait():
                 self._due.clear()
-                wanted = frozenset(map(_short_name, self._wanted()))
+                wanted = frozenset(self._wanted)
                 if self._initial is None:
                     self._initial = wanted
                 self._drop_unused(wanted)
-                if missing := sorted(wanted - self._listed_names()):
+                if missing := sorted(wanted - self._listed):
                     await self._add(group, missing, wanted)
                     await asyncio.sleep(PAUSE_S)
-
-    def _listed_names(self) -> set[str]:
-        return {name for batch in self._batches for name in batch.names}
 
     def _drop_unused(self, wanted: frozenset[str]) -> None:
         """
@@ -117,9 +121,10 @@ class EndpointCache:
         An unused name in another watch stays in its selector, because removing it would cost a new list.
         """
         for batch in self._batches:
-            if batch.task is not None and not batch.names & wanted:
+            if batch.task is not None and batch.names.isdisjoint(wanted):
                 batch.task.cancel()
-        self._batches = [batch for batch in self._batches if batch.names & wanted]
+                self._clear(batch)
+        self._batches = [batch for batch in self._batches if batch.names]
 
     async def _add(self, group: asyncio.TaskGroup, missing: list[str], wanted: frozenset[str]) -> None:
         """
@@ -144,14 +149,41 @@ class EndpointCache:
     def _apply_changes(
         self, batch: _Batch, names: frozenset[str], listed: asyncio.Event, changes: Changes
     ) -> None:
-        changes.apply_to(batch.slices)
-        batch.names = names
+        if changes.version:
+            self._clear(batch)
+            self._set_names(batch, names)
+        for part in (*changes.deleted, *changes.items):
+            self._remove_slice(batch, part["metadata"]["uid"])
+        for part in changes.items:
+            uid = part["metadata"]["uid"]
+            batch.slices[uid] = self._slices.setdefault(part["service"], {})[uid] = part
+            self._changed([part["service"]])
         batch.version = (
             changes.version or (changes.items or changes.deleted)[0]["metadata"]["resourceVersion"]
         )
         if self._initial:
             self._initial = set(self._initial) - names
         listed.set()
+
+    def _clear(self, batch: _Batch) -> None:
+        for uid in [*batch.slices]:
+            self._remove_slice(batch, uid)
+        self._set_names(batch, frozenset())
+
+    def _set_names(self, batch: _Batch, names: frozenset[str]) -> None:
+        self._listed -= batch.names
+        self._listed |= names
+        self._changed(service for name in batch.names ^ names for service in self._wanted.get(name, ()))
+        batch.names = names
+
+    def _remove_slice(self, batch: _Batch, uid: str) -> None:
+        if uid not in batch.slices:
+            return
+        service = batch.slices.pop(uid)["service"]
+        del self._slices[service][uid]
+        if not self._slices[service]:
+            del self._slices[service]
+        self._changed([service])
 
 
 def reduce_slice(item: Object) -> Object:

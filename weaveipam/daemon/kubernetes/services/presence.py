@@ -30,7 +30,7 @@ class DaemonPod(NamedTuple):
 
 
 class ClusterView(NamedTuple):
-    """The nodes as one daemon sees them. All mappings are keyed by node name."""
+    """The nodes as one daemon sees them. All mappings are keyed by node name, and strings are canonical."""
 
     nodes: Mapping[str, DaemonPod]
     """
@@ -40,11 +40,11 @@ class ClusterView(NamedTuple):
     """The members that are alive."""
     profiles: Mapping[str, NodeProfile]
     """The published profiles, including those of dead members."""
-    hosts: Mapping[str, Address] = {}
+    hosts: Mapping[str, str] = {}
     """The address that each member advertises."""
     servers: Collection[Address] = ()
     """The addresses of the API server."""
-    reported: Collection[Address] = ()
+    reported: Collection[str] = ()
     """The addresses that the kubelet reports for this node."""
     gateways: Collection[Address] = ()
     """The gateways of this node, which are known even before it has a profile."""
@@ -88,19 +88,20 @@ class Presence:
         These are dead members that are not deaf, and live members that are paused or have a quiet link.
         """
         self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
-        self.may_seem_dead = self._is_deaf or has_lost_majority(cluster)
+        self.has_lost_majority = 2 * len(lost) > len(profiles)
+        """Whether more than half of the nodes are not alive, as on the minority side of a partition."""
+        self.may_seem_dead = self._is_deaf or self.has_lost_majority
         """
         Whether the other nodes may consider this node dead, because it is deaf or cannot reach most of them.
         """
 
+    def has_own_state_of(self, other: Presence) -> bool:
+        """Returns whether this node is as isolated as in another view."""
+        return (self._is_deaf, self.may_seem_dead) == (other._is_deaf, other.may_seem_dead)
+
     def yields_to(self, holder: str) -> bool:
         """Returns whether this node, although it has elected itself, leaves an address with `holder`."""
         return self._is_deaf or (self.may_seem_dead and holder in self.absent)
-
-
-def has_lost_majority(cluster: ClusterView) -> bool:
-    """Returns whether more than half of the nodes are not alive, as on the minority side of a partition."""
-    return 2 * len(cluster.profiles.keys() - cluster.live) > len(cluster.profiles)
 
 
 def _is_paused(node: NodeProfile) -> bool:
@@ -113,7 +114,7 @@ def _is_paused(node: NodeProfile) -> bool:
 
 
 def _has_link(node: NodeProfile, addresses: Collection[Address]) -> bool:
-    return any(has_any(link, addresses) for link in node.links)
+    return bool(addresses) and any(has_any(link, addresses) for link in node.links)
 
 
 def has_any(link: Link, addresses: Collection[Address]) -> bool:
@@ -126,16 +127,15 @@ def names_by_hardware(profiles: Mapping[str, NodeProfile]) -> dict[str, str]:
     return {link.hardware: name for name, node in profiles.items() for link in node.links if link.hardware}
 
 
-def with_relevant_conflicts(node: NodeProfile, cluster: ClusterView) -> NodeProfile:
+def with_relevant_conflicts(node: NodeProfile, names: Mapping[str, str]) -> NodeProfile:
     """
     Returns a node's profile without conflicts between an address that it holds and a host that is not a node.
 
     Such a conflict would end the announcement. It may also be spurious, because a node's bond can respond
-    with the MAC address of one of its ports.
+    with the MAC address of one of its ports. `names` is the result of `names_by_hardware`.
     """
     if not node.conflicts:
         return node
-    names = names_by_hardware(cluster.profiles)
     relevant = {
         address: hardware
         for address, hardware in node.conflicts.items()

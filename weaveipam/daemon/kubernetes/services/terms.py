@@ -8,9 +8,7 @@ takeover increments, and the node with the higher term keeps the address. This m
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
-
-from weaveipam.core.protocol.node_profile import NodeProfile
+from collections.abc import Collection, Mapping
 
 YIELDING = 0
 """
@@ -23,7 +21,7 @@ BASE = 1
 
 
 def advance_terms(
-    terms: Mapping[str, int], held: Collection[str], others: Iterable[NodeProfile], *, is_isolated: bool
+    terms: Mapping[str, int], held: Collection[str], rivals: Mapping[str, int], *, is_isolated: bool
 ) -> dict[str, int]:
     """
     Returns the new term of each address that this node holds, sorted by address.
@@ -31,13 +29,9 @@ def advance_terms(
     Args:
         terms: The result of the previous call.
         held: The addresses in this node's kernel.
-        others: The profiles of the other members, including dead ones.
+        rivals: The highest term of each address among the other members, including dead ones.
         is_isolated: Whether this node has lost contact with its gateway or with most other nodes.
     """
-    rivals: dict[str, int] = {}
-    for node in others:
-        for address, term in (node.terms or {}).items():
-            rivals[address] = max(term, rivals.get(address, term))
 
     def term_of(address: str) -> int:
         """Returns the new term of one address. A newly held address outranks all its other holders."""

@@ -13,12 +13,15 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from operator import itemgetter
 from typing import NamedTuple
 from zlib import crc32
 
 from weaveipam.client import responses
 from weaveipam.core.protocol.node_profile import Address, Link, Network
+from weaveipam.daemon.kubernetes.services.layout import Layout
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 
 WATCHERS = 2
@@ -66,29 +69,26 @@ class Circles:
     isolated node keeps probing the same nodes.
     """
 
-    def __init__(self, me: str, cluster: ClusterView, presence: Presence) -> None:
-        self._me = me
-        self._live = cluster.live
-        self._presence = presence
+    def __init__(
+        self, me: str, cluster: ClusterView, presence: Presence, layouts: Mapping[str, Layout]
+    ) -> None:
         circles: dict[Network, list[_CircleEntry]] = {}
-        for name, node in cluster.profiles.items():
+        for name, layout in layouts.items():
             if name in cluster.abandoned:
                 continue
-            for link in node.links:
-                if main_address := _main_address(link):
-                    # Order by hash, because nodes with similar names often share a rack, and so a power
-                    # supply.
-                    circles.setdefault(main_address[0], []).append(
-                        _CircleEntry(crc32(name.encode()), name, link, main_address[1])
-                    )
-        self._circles = {
-            network: sorted(circle, key=lambda entry: entry[:2])
-            for network, circle in circles.items()
-            if {entry.node for entry in circle} > {me}
-        }
+            for network, link, address in layout.probed:
+                # Order by hash, because nodes with similar names often share a rack, and so a power supply.
+                circles.setdefault(network, []).append(
+                    _CircleEntry(crc32(name.encode()), name, link, address)
+                )
+        self._circles = [
+            _Circle(me, network, sorted(entries, key=itemgetter(0, 1)), cluster.live, presence)
+            for network, entries in circles.items()
+            if any(entry.node == me for entry in entries) and any(entry.node != me for entry in entries)
+        ]
 
     def watched(
-        self, chosen: Collection[tuple[str | None, str | None]], fast: Collection[str | None]
+        self, chosen: AbstractSet[tuple[str | None, str | None]], fast: Collection[str | None]
     ) -> list[WatchedLink]:
         """
         Returns the links that this node probes.
@@ -101,41 +101,52 @@ class Circles:
         """
         return [
             link
-            for network, circle in self._circles.items()
-            if any((entry.node, entry.link.name) in chosen for entry in circle)
-            or any(has_any(entry.link, self._presence.quiet) for entry in circle)
-            for link in self._links_to_probe(network, circle, fast)
+            for circle in self._circles
+            if circle.has_quiet_link or not chosen.isdisjoint(circle.links)
+            for link in circle.links_to_probe(fast)
         ]
 
-    def _links_to_probe(
-        self, network: Network, circle: Sequence[_CircleEntry], fast: Collection[str | None]
-    ) -> Iterator[WatchedLink]:
-        """Yields the watched links of one segment, and then the witnesses: another node and the gateway."""
-        index, own = next((index, entry) for index, entry in enumerate(circle) if entry.node == self._me)
+
+class _Circle:
+    """The circle of one segment, as the node `me` sees it. `entries` are sorted by position."""
+
+    def __init__(
+        self,
+        me: str,
+        network: Network,
+        entries: Sequence[_CircleEntry],
+        live: Collection[str],
+        presence: Presence,
+    ) -> None:
+        self.links = {(entry.node, entry.link.name) for entry in entries}
+        self.has_quiet_link = bool(presence.quiet) and any(
+            has_any(entry.link, presence.quiet) for entry in entries
+        )
+        index, self._own = next((index, entry) for index, entry in enumerate(entries) if entry.node == me)
         # The others are ordered from this node's successor to its predecessor.
-        others = [entry for entry in (*circle[index:], *circle[:index]) if entry.node != self._me]
-        source = own.link.name, str(own.address)
-        for entry in others[-WATCHERS:]:
-            is_fast = entry.node in fast or entry.address in self._presence.own.probe_results.quiet
+        others = [entry for entry in (*entries[index:], *entries[:index]) if entry.node != me]
+        self._watched = others[-WATCHERS:]
+        self._witness = next((entry for entry in others[:-WATCHERS] if entry.node in live), None)
+        self._quiet = presence.own.probe_results.quiet
+        self._gateway = None
+        for gateway in presence.own.gateways:
+            is_near = (
+                gateway.is_link_local and gateway.version == network.version and self._own.link.is_default
+            )
+            if (is_near or gateway in network) and all(entry.address != gateway for entry in entries):
+                self._gateway = gateway
+                break
+
+    def links_to_probe(self, fast: Collection[str | None]) -> Iterator[WatchedLink]:
+        """Yields the watched links, and then the witnesses: another node and the gateway."""
+        source = self._own.link.name, str(self._own.address)
+        for entry in self._watched:
+            is_fast = entry.node in fast or entry.address in self._quiet
             target = entry.node, str(entry.address), entry.link.hardware
             yield WatchedLink(*target, *source, is_needed=True, is_fast=is_fast)
-        for entry in [entry for entry in others[:-WATCHERS] if entry.node in self._live][:1]:
-            yield WatchedLink(entry.node, str(entry.address), entry.link.hardware, *source, is_needed=False)
-        for gateway in self._presence.own.gateways:
-            is_near = gateway.is_link_local and gateway.version == network.version and own.link.is_default
-            if (is_near or gateway in network) and all(entry.address != gateway for entry in circle):
-                yield WatchedLink("", str(gateway), "", *source, is_needed=False)
-                return
-
-
-def _main_address(link: Link) -> tuple[Network, Address] | None:
-    """
-    Returns the network that identifies a link's segment, and the link's address in that network.
-
-    Returns None if the link cannot be probed.
-    """
-    if not link.hardware or link.state not in {"up", "recovering"}:
-        return None
-    inside = (own for own in link.addresses if own.network.prefixlen < own.max_prefixlen)
-    own = min(inside, key=lambda own: (own.version, int(own.ip)), default=None)
-    return None if own is None else (own.network, own.ip)
+        if witness := self._witness:
+            yield WatchedLink(
+                witness.node, str(witness.address), witness.link.hardware, *source, is_needed=False
+            )
+        if self._gateway:
+            yield WatchedLink("", str(self._gateway), "", *source, is_needed=False)

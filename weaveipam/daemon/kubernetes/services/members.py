@@ -1,0 +1,83 @@
+"""Tracks the members for the Service election, and decides which are alive. This module performs no I/O."""
+
+from __future__ import annotations
+
+import math
+
+from weaveipam.core.protocol.node_profile import NodeProfile, decode_profile
+from weaveipam.core.protocol.requests.status import MemberList
+from weaveipam.core.protocol.values import MemberState
+
+SUSPECT_S = 3.0
+"""
+Seconds after which a suspected member loses its addresses. A running member refutes suspicion much sooner.
+"""
+ABANDON_S = 60.0
+"""
+Seconds after a member's death at which the other nodes stop waiting for it to give up its addresses.
+
+By then, the addresses have expired in its kernel, unless the member is still running behind a partition.
+"""
+
+
+class Members:
+    """The members that have neither left nor been removed. The mappings are keyed and sorted by name."""
+
+    def __init__(self) -> None:
+        self.hosts: dict[str, str] = {}
+        """The address or host name that each member advertises."""
+        self.contents: dict[str, bytes] = {}
+        """The encoded profile of each member, which is empty if the member has none."""
+        self.profiles: dict[str, NodeProfile | None] = {}
+        self.published: bytes | None = None
+        """This daemon's encoded profile, or None if this daemon is not a member."""
+        self.live: frozenset[str] = frozenset()
+        """The members that can announce addresses: those alive, or suspected only briefly."""
+        self.abandoned: frozenset[str] = frozenset()
+        """
+        The members that have been dead for so long that no node waits for them any more.
+
+        This limit is needed because a partitioned node renews its addresses indefinitely, although it may be
+        unable to reach the pods on other nodes. The set is empty unless a majority is alive, because this
+        daemon may otherwise be the partitioned one.
+        """
+        self.due_at = math.inf
+        """When `live` or `abandoned` may change even if gossip reports nothing."""
+        self._suspects: dict[str, float] = {}
+        """When each suspected member stops being live."""
+        self._dead: dict[str, float] = {}
+        """When each dead member is abandoned."""
+
+    def update(self, listing: MemberList, now: float) -> list[str]:
+        """Applies a response to `GetMembers` and the timeouts. Returns the members whose profile differs."""
+        views = [view for view in listing.members if not view.removed and view.state is not MemberState.LEFT]
+        changed = [view for view in views if view.profile != self.contents.get(view.peer.name)]
+        if not listing.is_partial:
+            self.hosts = {view.peer.name: view.endpoint.host for view in views}
+            self.contents = {name: self.contents.get(name, b"") for name in self.hosts}
+            self.profiles = {name: self.profiles.get(name) for name in self.hosts}
+            self._suspects, self._dead, self.published = {}, {}, None
+        for view in changed:
+            self.contents[view.peer.name] = view.profile
+            before, profile = self.profiles.get(view.peer.name), decode_profile(view.profile)
+            if before and profile and before.links == profile.links:
+                profile = profile._replace(links=before.links)  # `layout_of` finds the same object faster
+            self.profiles[view.peer.name] = profile
+        for view in views:
+            if view.is_self:
+                self.published = view.profile
+            if view.state is MemberState.SUSPECT:
+                self._suspects.setdefault(view.peer.name, now + SUSPECT_S - view.seconds_in_state)
+            elif view.state is MemberState.DEAD:
+                self._dead.setdefault(view.peer.name, now + ABANDON_S - view.seconds_in_state)
+        if not listing.is_partial or now >= self.due_at:
+            self._apply_timeouts(now)
+        return [view.peer.name for view in changed]
+
+    def _apply_timeouts(self, now: float) -> None:
+        expired = (name for name, at in self._suspects.items() if now >= at)
+        self.live = frozenset(self.hosts).difference(self._dead, expired)
+        has_majority = 2 * len(self.live) > len(self.hosts)
+        self.abandoned = frozenset(name for name, at in self._dead.items() if now >= at and has_majority)
+        deadlines = (*self._suspects.values(), *self._dead.values())
+        self.due_at = min((at for at in deadlines if at > now), default=math.inf)

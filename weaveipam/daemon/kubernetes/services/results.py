@@ -1,0 +1,161 @@
+"""
+Keeps the result of the election for every Service address, and repeats it only where a change can matter.
+
+The results always equal those of a new `NodeElection` for all addresses. This module performs no I/O.
+
+| Change | Addresses that are elected again |
+| --- | --- |
+| a Service or its endpoints | those of the Service |
+| what a node holds, or reports about addresses | those addresses |
+| anything else about a node | those that the node is behind (see `NodeElection.nodes_behind`) |
+| a pool's announcers, or any node just after the start | all |
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from ipaddress import ip_address
+from typing import NamedTuple, TypeVar
+
+from weaveipam.core.protocol.node_profile import Address, NodeProfile
+from weaveipam.daemon.http.announcement_table import Position
+from weaveipam.daemon.kubernetes.services.candidates import PoolRules
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeChoice, NodeElection
+from weaveipam.daemon.kubernetes.services.presence import ClusterView
+from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
+from weaveipam.kube.service_status import Announcers
+
+T = TypeVar("T")
+
+NETWORKS_MAX = 64
+"""If more networks change at once, electing all addresses is cheaper than searching the networks for them."""
+
+
+class Result(NamedTuple):
+    """The latest election for one address."""
+
+    position: Position
+    choice: NodeChoice
+    address: Address
+    previous_node: str | None
+    """The last node other than this one that announced the address."""
+    nodes: Collection[str] | None
+    """The only nodes whose changes can alter the choice, or None if any node's can."""
+
+
+class ElectionResults:
+    """The choices of the daemon `me`. The `update` methods only note changes, until `elect` is called."""
+
+    def __init__(self, me: str) -> None:
+        self.election = NodeElection(me, ClusterView({}, (), {}), PoolRules())
+        self.services: dict[str, AnnouncedService] = {}
+        self.announcers: Counter[Announcers] = Counter()
+        """The announcers that the Services specify."""
+        self.count = 0
+        """The number of times that an address has been elected."""
+        self._users: dict[str, dict[str, int]] = {}
+        """The Services that use each address, each with the index of the address among its own."""
+        self._results: dict[str, Result] = {}
+        self._stale: set[str] = set()
+        """The addresses to elect again."""
+        self._chosen: Counter[tuple[str | None, str | None]] = Counter()
+        self._fast: Counter[str | None] = Counter()
+
+    def update_services(self, changes: Mapping[str, AnnouncedService | None]) -> None:
+        """Replaces some Services, by name. None deletes a Service."""
+        for name, service in changes.items():
+            if before := self.services.pop(name, None):
+                _tally(self.announcers, before.announcers, -1)
+                for entry in before.addresses:
+                    self._users[entry.address].pop(name, None)
+                    self._stale.add(entry.address)
+            if service is None:
+                continue
+            self.services[name] = service
+            _tally(self.announcers, service.announcers, 1)
+            for index, entry in enumerate(service.addresses):
+                self._users.setdefault(entry.address, {}).setdefault(name, index)
+                self._stale.add(entry.address)
+
+    def update_holdings(self, name: str, profile: NodeProfile | None) -> bool:
+        """Replaces a node's profile. Returns False if it has changed so much that it needs `update_view`."""
+        addresses = self.election.update_holdings(name, profile)
+        self._stale.update(self._users.keys() & (addresses or ()))
+        return addresses is not None
+
+    def update_view(self, election: NodeElection) -> None:
+        """Replaces the election with one for a newer view of the cluster."""
+        changes = election.changes_since(self.election)
+        self.election = election
+        if changes is None or len(changes.networks) > NETWORKS_MAX:
+            self._stale.update(self._users)
+            return
+        self._stale.update(self._users.keys() & changes.addresses)
+        for text, result in self._results.items():
+            if result.nodes is None or not changes.nodes.isdisjoint(result.nodes):
+                self._stale.add(text)
+        for network in changes.networks:
+            self._stale.update(text for text, result in self._results.items() if result.address in network)
+
+    def elect(self) -> dict[str, Result | None]:
+        """Returns the results that have changed since the last call. None means that the address is gone."""
+        changes: dict[str, Result | None] = {}
+        for address in self._stale:
+            before = self._results.pop(address, None)
+            if not self._users.get(address):
+                self._users.pop(address, None)
+                after = None
+            else:
+                after = self._results[address] = self._elect_address(address, before)
+            if (before and before[:2]) != (after and after[:2]):
+                changes[address] = after
+                self._count_links(before, -1)
+                self._count_links(after, 1)
+        self._stale = set()
+        return changes
+
+    def has(self, address: str) -> bool:
+        """Returns whether a Service has an address. It is safe to call from another thread."""
+        return address in self._users
+
+    def watched(self) -> list[WatchedLink]:
+        """Returns the links of other hosts that this node probes."""
+        return self.election.watched(self._chosen.keys(), self._fast)
+
+    @property
+    def has_addresses(self) -> bool:
+        """Whether the last `elect` found any address."""
+        return bool(self._results)
+
+    def _elect_address(self, address: str, before: Result | None) -> Result:
+        self.count += 1
+        users = sorted(self._users[address].items())
+        services = [self.services[name] for name, _ in users]
+        choice = self.election.choose(services[0].addresses[users[0][1]], services)
+        nodes = self.election.nodes_behind(choice, services)
+        previous_node = choice.node
+        if choice.here:
+            previous_node = before.previous_node if before else None
+            choice = self.election.with_previous(choice, previous_node)
+            if nodes is not None and previous_node is not None:
+                nodes = (*nodes, previous_node)
+        return Result(
+            users[0], choice, before.address if before else ip_address(address), previous_node, nodes
+        )
+
+    def _count_links(self, result: Result | None, step: int) -> None:
+        if result is None:
+            return
+        if result.choice.chosen:
+            _tally(self._chosen, [(result.choice.chosen, result.choice.device)], step)
+        if result.choice.is_fast:
+            _tally(self._fast, [result.choice.node], step)
+
+
+def _tally(counter: Counter[T], keys: Iterable[T], step: int) -> None:
+    """Adds `step` to the count of each key, and deletes the keys whose count is then zero."""
+    for key in keys:
+        counter[key] += step
+        if not counter[key]:
+            del counter[key]

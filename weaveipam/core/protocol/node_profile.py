@@ -233,9 +233,10 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
         conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )
-    if len(_encode(published)) > bytes_max:
-        links = sorted(map(_shorten_link, published.links), key=lambda link: not link.is_default)
-        published = published._replace(links=tuple(links))
+    if len(content := _encode(published)) <= bytes_max:
+        return content
+    links = sorted(map(_shorten_link, published.links), key=lambda link: not link.is_default)
+    published = published._replace(links=tuple(links))
     if published.terms and len(_encode(published)) > bytes_max:
         published = published._replace(terms=None)
     while len(content := _encode(published)) > bytes_max:

@@ -17,7 +17,7 @@ from typing import TypeAlias
 
 from aiohttp import web
 
-from weaveipam.core.protocol.node_profile import Address, NodeProfile, profile_from_document
+from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_document
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -39,21 +39,23 @@ class _ReportParser:
     """Parses reports. Each lists all addresses that the node holds, so only the difference is parsed."""
 
     def __init__(self) -> None:
+        self._latest: tuple[bytes | None, NodeProfile] = None, NodeProfile()
         self._texts: frozenset[str] = frozenset()
-        self._held: frozenset[Address] = frozenset()
+        """The held addresses of the `_latest` report, as they were written."""
 
     def parse(self, body: bytes) -> NodeProfile:
         """Returns the profile in a report, or raises ValueError."""
+        if body == self._latest[0]:
+            return self._latest[1]
         document = json.loads(body)
         try:
             texts = frozenset(document.get("held", ()))
         except (AttributeError, TypeError) as error:
             raise ValueError(str(error)) from None
         report = profile_from_document(document | {"held": texts - self._texts})
-        if texts != self._texts:
-            held = self._held.difference(map(ip_address, self._texts - texts)) | report.held
-            self._texts, self._held = texts, held
-        return report._replace(held=self._held)
+        kept = self._latest[1].held.difference(map(ip_address, self._texts - texts))
+        self._latest, self._texts = (body, report._replace(held=kept | report.held)), texts
+        return self._latest[1]
 
 
 def routes() -> list[web.RouteDef]:

@@ -166,9 +166,9 @@ class NodeElection:
         If the profile differs in more, nothing is replaced and None is returned. That needs a new election.
         """
         before = self._profiles.get(name)
-        if before is None or profile is None:
-            return set() if before is profile else None
-        if _without_holdings(before) != _without_holdings(profile):
+        if before is profile:
+            return set()
+        if before is None or profile is None or _without_holdings(before) != _without_holdings(profile):
             return None
         self._profiles[name] = profile
         if name == self._me:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
+from ipaddress import ip_address
 from typing import Any
 
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
+from support.daemon_clients import Counting, manager_for
 from support.management import until
 from weaveipam.client.errors import RefusedError
 from weaveipam.client.internal_client import InternalClient
@@ -20,15 +23,9 @@ from weaveipam.controller.allocations import (
     TakenError,
     UnavailableError,
 )
-from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.log import Log
 from weaveipam.controller.machine_claims.contract import claim_for, key_for
-from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import AddressSet, address_set, without
-from weaveipam.kube.access import Access
-from weaveipam.kube.client import Client
-from weaveipam.system.clock import Clock
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
 
@@ -41,11 +38,9 @@ async def allocations_at() -> AsyncIterator[Factory]:
     """Returns the allocations of a new leader at a daemon, for some addresses of the default network."""
 
     def create(daemon: Daemon, wanted: AddressSet) -> DaemonAllocations:
-        client, own, log = Client(Access("")), InternalClient(str(daemon.socket)), Log(lambda _: None)
+        own = InternalClient(str(daemon.socket))
         stack.push_async_callback(own.aclose)
-        recorder = EventRecorder(client, "", "test", log, Clock())
-        manager = Manager(client=client, daemon=own, namespace="", recorder=recorder, log=log, clock=Clock())
-        return DaemonAllocations(manager, "claims", lambda: {"default": wanted})
+        return DaemonAllocations(manager_for(own), "claims", lambda: {"default": wanted})
 
     async with AsyncExitStack() as stack:
         yield create
@@ -200,3 +195,22 @@ async def test_held_addresses_are_avoided_and_keep_their_pool(
     wanted |= address_set(["10.2.0.0/24"])
     await allocations.sync_pools()
     await allocations.allocate(KEYS[0], AddressRange.of("10.2.0.1"))
+
+
+@pytest.mark.slow
+async def test_allocations_that_fail_together_read_the_ring_once(pair: list[Daemon]) -> None:
+    """The ring of a large cluster is expensive, so one read marks the ranges of an owner that is down."""
+    async with aclosing(Counting(str(pair[1].socket))) as counting:
+        allocations = DaemonAllocations(manager_for(counting), "services", dict, one_address_per_key=True)
+        pair[0].kill()
+        (first, *_) = (run for run in pair[1].ask("GET", "/v1/ring") if run["owner"] == pair[0].name)
+        start = ip_address(re.split("[-/]", first["range"])[0])
+        ips = [AddressRange.of(str(start + number)) for number in range(2, 10)]
+
+        errors = await asyncio.gather(
+            *(allocations.allocate(str(ip), ip) for ip in ips), return_exceptions=True
+        )
+
+    assert {UnavailableError} == {*map(type, errors)}
+    assert not without(address_set(map(str, ips)), allocations.unavailable().ranges)
+    assert sum(request.startswith("GET /v1/ring") for request in counting.requests) == 1

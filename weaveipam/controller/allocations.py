@@ -129,6 +129,7 @@ class DaemonAllocations:
         self._source_pools: set[str] = set()
         """The pools that supplied the controller's addresses at the last `sync_pools`, including its own."""
         self._sync_lock = asyncio.Lock()
+        self._owner_lock = asyncio.Lock()
 
     def first(self, key: str) -> KeyAllocation | None:
         """Returns one of a key's allocations, or None if the key has none."""
@@ -204,7 +205,7 @@ class DaemonAllocations:
                 raise UnavailableError(reason, error.detail) from None
             elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._one_address_per_key):
                 # NOT_READY means here that the owner is down, but gossip has not detected that yet.
-                self._mark_unavailable(await self._ranges_of_owner(ip, network), network, error.detail)
+                await self._mark_owner_unavailable(ip, network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
             elif reason in {Reason.IN_USE, Reason.EXHAUSTED} or error.cause == Cause.UNUSABLE_ADDRESS:
                 raise TakenError(error.detail) from None
@@ -235,11 +236,19 @@ class DaemonAllocations:
         # unique, even though the key may not be.
         return await claim()
 
-    async def _ranges_of_owner(self, ip: AddressRange, network: str) -> list[str]:
-        """Returns the given address, followed by all ranges that belong to the same owner."""
-        owner = (await self._daemon.lookup(ip.address, network=network, local=True)).owner
-        owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
-        return [str(ip), *owned]
+    async def _mark_owner_unavailable(self, ip: AddressRange, network: str, why: str) -> None:
+        """
+        Marks an address as unavailable, together with all ranges that belong to the same owner.
+
+        Concurrent allocations usually fail together, and only the first of them reads the ring. Each read
+        stalls the daemon of a large cluster for long enough that further allocations would time out.
+        """
+        async with self._owner_lock:
+            if not without({ip.family: (ip.addresses,)}, self.unavailable(network).ranges):
+                return
+            owner = (await self._daemon.lookup(ip.address, network=network, local=True)).owner
+            owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
+            self._mark_unavailable([str(ip), *owned], network, why)
 
     def _mark_unavailable(self, texts: Iterable[str], network: str, why: str) -> None:
         """Marks ranges as unavailable, so that `unavailable` returns them."""

@@ -6,6 +6,12 @@ import json
 from typing import Any
 
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.controller.events import EventRecorder
+from weaveipam.controller.log import Log
+from weaveipam.controller.manager import Manager
+from weaveipam.kube.access import Access
+from weaveipam.kube.client import Client as KubernetesClient
+from weaveipam.system.clock import Clock
 
 
 class Counting(InternalClient):
@@ -23,3 +29,10 @@ class Counting(InternalClient):
             self.requests.append(f"{method} {target}")
             self.pools_read += json.dumps(answer).count('"definition"')
         return answer
+
+
+def manager_for(daemon: InternalClient) -> Manager:
+    """Returns a manager that is not running, and has a daemon but no API server."""
+    client, log = KubernetesClient(Access("")), Log(lambda _: None)
+    recorder = EventRecorder(client, "", "test", log, Clock())
+    return Manager(client=client, daemon=daemon, namespace="", recorder=recorder, log=log, clock=Clock())

@@ -56,6 +56,8 @@ RETRY_S = 2.0
 """The maximum delay before a failed request to the daemon is retried, in seconds."""
 PAUSE_FACTOR, PAUSE_MAX_S = 5, 5.0
 """The pause after a refresh, as a multiple of its duration, and the limit of that pause in seconds."""
+POLLED_MEMBERS_PER_S = 50
+"""The most members per second, on average, that one periodic task may query or list."""
 NOT_READY_REASON = "NotReady"
 """The reason for a rejection that resolves itself once enough members respond."""
 
@@ -128,6 +130,10 @@ class PoolCache:
             yield
         finally:
             self._subscribers.remove(changed)
+
+    def stretched(self, interval_s: float) -> float:
+        """Returns the interval for work that involves every member, which is longer in a large cluster."""
+        return max(interval_s, self.members[1] / POLLED_MEMBERS_PER_S)
 
     def held(self, network: str) -> AddressSet:
         """Returns the addresses in a network that are held for a restore."""

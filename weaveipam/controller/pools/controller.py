@@ -39,7 +39,7 @@ from weaveipam.kube.objects import DEFINITIONS, Condition, is_uninstall
 from weaveipam.kube.workqueue import DONE, Result
 
 COUNT_S = 10.0
-"""Seconds between two refreshes of the pools' usage counts."""
+"""Seconds between two refreshes of the pools' usage counts, in a small cluster."""
 COUNT_PAUSE_S = 1.0
 """
 The minimum interval between two counts, in seconds.
@@ -103,9 +103,13 @@ class PoolController:
         self._delete_at: dict[Key, float] = {}
         """For each WeavePool whose pool is missing, when to delete it unless the pool appears."""
         self._count_soon = controller.every(
-            COUNT_S, self._counts.refresh, pause_s=COUNT_PAUSE_S, pause_factor=COUNT_PAUSE_FACTOR
+            COUNT_S, self._count, pause_s=COUNT_PAUSE_S, pause_factor=COUNT_PAUSE_FACTOR
         )
         controller.watch(self._objects, self._on_object_changed, self._deletions.note)
+
+    async def _count(self) -> Result:
+        await self._counts.refresh()  # queries every member
+        return Result(self._pools.stretched(COUNT_S))
 
     def note_pools(self, changed: Collection[str]) -> None:
         """Enqueues the WeavePools of changed pools, and the pools that have no WeavePool."""

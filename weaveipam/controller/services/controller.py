@@ -7,9 +7,12 @@ restarts when the settings change.
 
 from __future__ import annotations
 
+import math
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from weaveipam.client.errors import DaemonError
+from weaveipam.client.responses import Member
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.services.allocator import ServiceAllocator
@@ -31,7 +34,7 @@ WORKERS = 16
 SETTINGS_S = 15.0
 """The maximum number of seconds between two checks for changed settings."""
 ANNOUNCEMENTS_S = 6.0
-"""Seconds between two polls of the daemon for the cluster's announcements and members."""
+"""Seconds between two polls of the daemon for the announcements, and in a small cluster for the members."""
 
 
 def register(manager: Manager) -> None:
@@ -53,9 +56,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         roles = response["in_use"]
         allocator.table.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
         outages.note(response["addresses"] if response["known"] else None, manager.clock.now())
-        members = await manager.daemon.members()
-        inventory.note_members(members)
-        allocator.note_members(members)
+        await members.read_if_due()
 
     async def poll_announcements() -> None:
         try:
@@ -67,6 +68,7 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     queue = controller.queue(reconcile, workers=WORKERS)
     allocator = ServiceAllocator(controller, queue)
     inventory = Inventory(controller, settings, queue, allocator)
+    members = MemberPoll(manager, (inventory.note_members, allocator.note_members))
     outages = Outages(queue.add)
     reconciler = ServiceReconciler(manager, settings, inventory, allocator, outages, queue.add)
     await controller.synced()
@@ -84,6 +86,27 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         groups = GroupReconciler(manager, settings, inventory.groups, inventory)
         controller.watch(inventory.groups, controller.queue(groups.reconcile).add)
     controller.every(ANNOUNCEMENTS_S, poll_announcements)
+
+
+class MemberPoll:
+    """Passes the daemon's member list to `receivers`. A long list is read rarely, unless it has changed."""
+
+    def __init__(self, manager: Manager, receivers: Sequence[Callable[[list[Member]], None]]) -> None:
+        self._manager = manager
+        self._receivers = receivers
+        self._counts = manager.pools.members
+        self._due_at = -math.inf
+
+    async def read_if_due(self) -> None:
+        """Reads the members if that is due. Call it every `ANNOUNCEMENTS_S`. May raise DaemonError."""
+        pools, now = self._manager.pools, self._manager.clock.now()
+        counts = pools.members
+        if now < self._due_at and counts == self._counts:
+            return
+        members = await self._manager.daemon.members()
+        self._counts, self._due_at = counts, now + pools.stretched(ANNOUNCEMENTS_S) - ANNOUNCEMENTS_S
+        for receive in self._receivers:
+            receive(members)
 
 
 def _why_group_unserved(item: Object) -> str:

@@ -55,7 +55,7 @@ _CONNECT_TIMEOUT_S = 0.1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _PodPlan(DaemonPlan):
+class PodPlan(DaemonPlan):
     """The plan for a daemon that finds the API server and its service account as it would in a pod."""
 
     account: Path
@@ -109,7 +109,7 @@ class AnnouncingCluster(Closable):
             self.routes: dict[str, RoutesProcess] = {}
             for plan in plan_cluster(names, self.lab, directory, ("pods=10.32.0.0/16",)):
                 values = {field.name: getattr(plan, field.name) for field in fields(plan)}
-                daemon = Daemon(replace(_PodPlan(**values, account=account, port=port), preset=preset))
+                daemon = Daemon(replace(PodPlan(**values, account=account, port=port), preset=preset))
                 self.daemons[plan.name] = stack.enter_context(daemon)
                 self.routes[plan.name] = stack.enter_context(
                     RoutesProcess(daemon, ["--pool=pods", *arguments])

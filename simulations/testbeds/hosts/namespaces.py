@@ -28,7 +28,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from ipaddress import IPv4Interface
+from ipaddress import IPv4Address, IPv4Interface
 from itertools import count
 from pathlib import Path
 from typing import TypeAlias
@@ -118,6 +118,11 @@ def veth(namespace: str, name: str, peer_namespace: str, peer: str) -> None:
 def port_of(host: str) -> str:
     """Returns the name of the switch port to which a host is connected."""
     return f"to-{host}"
+
+
+def hardware_address(host: IPv4Address) -> str:
+    """Returns the MAC address of the host that has this IP address."""
+    return "02:" + ":".join(f"{byte:02x}" for byte in (0, *host.packed))
 
 
 def remove_leftovers() -> list[str]:
@@ -216,8 +221,7 @@ class Lab(Closable):
         with IPRoute() as route:
             # Set a fixed MAC address. Otherwise the bridge uses the lowest one among its ports, which changes
             # as pods come and go, and would invalidate the neighbours' ARP entries in the middle of a test.
-            mac = "02:" + ":".join(f"{byte:02x}" for byte in (0, *address.ip.packed))
-            route.link("add", ifname=HOST_BRIDGE, kind="bridge", address=mac)
+            route.link("add", ifname=HOST_BRIDGE, kind="bridge", address=hardware_address(address.ip))
             bridge, uplink = _index(route, HOST_BRIDGE), _index(route, UPLINK)
             route.link("set", index=uplink, master=bridge, state="up")
             route.link("set", index=bridge, state="up")

@@ -1,0 +1,268 @@
+"""
+Measures the daemon, `weaveipam routes` and the controller in clusters of up to 5,000 nodes.
+
+A change should cost a node as little in a large cluster as in a small one, so the targets are ratios between
+the columns of one run. See `simulations.scale.large_cluster` for what is real in these clusters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple, TypeAlias
+
+from simulations.bench.bench import Bench, FailedError
+from simulations.bench.results import Row, Table
+from simulations.scale.cluster_objects import set_endpoints
+from simulations.scale.large_cluster import LEADER, WORKER, LargeCluster, add_hosts
+from simulations.testbeds.apiserver import PROGRAMS, find_programs
+from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
+from simulations.testbeds.hosts.place import within
+
+
+class Size(NamedTuple):
+    """The size of a cluster."""
+
+    nodes: int
+    services: int
+
+
+SIZES = (Size(50, 100), Size(100, 2_000), Size(1_000, 2_000), Size(5_000, 2_000))
+"""The first size is the baseline."""
+TARGET_SIZE = SIZES[2]
+"""The size at which the targets apply."""
+NODES_MIN = 30
+"""The fewest nodes to which `--share` reduces a cluster, so that there are enough to change."""
+GROWTH_MAX = 2.0
+"""The maximum cost of an endpoint change or a transfer, as a multiple of its cost in the baseline."""
+LIMITS_BYTES = {"daemon": 256 << 20, "routes": 128 << 20, "controller": 256 << 20}
+"""The memory limit of each container in `deploy/`."""
+ROUNDS = 6
+"""The number of changes of each kind."""
+IDLE_SAMPLES = 30
+ROUND_S, ROUND_MAX_S = 1.0, 10.0
+PAUSE_FACTOR = 5
+"""How many times its CPU time a round is extended, because busy processes pause before the next change."""
+
+DAEMON, ROUTES, CONTROLLER, LEADER_DAEMON = "daemon", "routes", "controller", "the controller's daemon"
+ENDPOINT, OWN_ENDPOINT = "an endpoint change", "an endpoint change that adds or removes this node's address"
+TRANSFER = "an address transfer"
+
+Readings: TypeAlias = dict[tuple[str, str, str], float]
+"""The values for one size, by table title, row text and unit."""
+
+COSTS, USAGE, STARTS = "CPU time per change", "Large clusters", "Startup in large clusters"
+TEXTS = {
+    COSTS: "Median CPU time of {rounds} changes, without that of an idle process. Periodic work is excluded.",
+    USAGE: "Idle CPU usage is averaged over {idle} s. Changes follow each other at most once per second.",
+    STARTS: "A new node joins when all Services have addresses. The controller starts when none has one.",
+}
+
+
+def measure(bench: Bench, sizes: Sequence[Size] = SIZES) -> list[Table]:
+    """
+    Measures one cluster of each size. `bench.share` scales the sizes, the rounds and the idle time.
+
+    Raises:
+        FailedError: this process cannot create network namespaces, or Kubernetes is not installed.
+    """
+    if reason := why_unavailable():
+        raise FailedError(reason)
+    if missing := {*PROGRAMS} - find_programs(os.environ).keys():
+        raise FailedError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
+    columns: dict[str, Readings] = {}
+    for number, full in enumerate(sizes):
+        size = Size(max(NODES_MIN, bench.scaled(full.nodes)), bench.scaled(full.services))
+        (directory := bench.directory / str(number)).mkdir()
+        with Lab() as lab:
+            work = partial(asyncio.run, _measure(bench, directory, lab, size))
+            columns[f"{size.nodes:,} nodes, {size.services:,} Services"] = within(add_hosts(lab), work)
+    return _tables(bench, columns, [size == TARGET_SIZE for size in sizes])
+
+
+def _tables(bench: Bench, columns: Mapping[str, Readings], has_target: Sequence[bool]) -> list[Table]:
+    def bars(bar: float | None) -> list[float | None]:
+        return [bar if applies else None for applies in has_target[-len(columns) :]]
+
+    rows: dict[str, list[Row]] = {title: [] for title in TEXTS}
+    limits = {f"{name}: peak memory": limit for name, limit in LIMITS_BYTES.items()}
+    for key in next(iter(columns.values())):
+        title, text, unit = key
+        values = [float(f"{readings[key]:.2g}") for readings in columns.values()]  # one run supports no more
+        rows[title].append(Row(text=text, unit=unit, values=values, bar=bars(limits.get(text))))
+    for change in (ENDPOINT, OWN_ENDPOINT, TRANSFER):
+        keys = [(COSTS, f"{name}: {change}", "s") for name in (DAEMON, ROUTES)]
+        costs = [sum(readings[key] for key in keys) for readings in columns.values()]
+        ratios = [round(cost / costs[0], 1) if costs[0] else None for cost in costs]
+        text = f"daemon and routes: {change}, beside the first column"
+        rows[COSTS].append(Row(text=text, unit="x", values=ratios, bar=bars(GROWTH_MAX)))
+    numbers = {"rounds": _rounds(bench), "idle": bench.scaled(IDLE_SAMPLES)}
+    return [
+        Table(title=title, text=text.format(**numbers), columns=[*columns], rows=rows[title])
+        for title, text in TEXTS.items()
+    ]
+
+
+def _rounds(bench: Bench) -> int:
+    """Returns an even number of rounds, so that an endpoint that comes and goes is there in the end."""
+    return 2 * bench.scaled(ROUNDS // 2)
+
+
+async def _measure(bench: Bench, directory: Path, lab: Lab, size: Size) -> Readings:
+    bench.progress(f"creating {size.nodes:,} nodes and {size.services:,} Services")
+    async with LargeCluster.open(directory, lab, size.nodes) as cluster:
+        await cluster.create_services(range(size.services))
+        readings: Readings = {}
+        pids = await _start(bench, cluster, size, readings)
+        bench.progress("idle")
+        await asyncio.sleep(bench.scaled(10))
+        samples = [await _sample(pids) for _ in range(bench.scaled(IDLE_SAMPLES))]
+        for name, pid in pids.items():
+            readings[USAGE, f"{name}: memory, idle", "B"] = _memory_bytes(pid, "VmRSS")
+            readings[USAGE, f"{name}: CPU usage, idle", "%"] = _usage(samples, name)
+        quiet = {name: median(_usage([sample], name) for sample in samples) for name in pids}
+        samples = []
+        for text, change in _changes(cluster, size).items():
+            bench.progress(text)
+            rounds = [await _sample(pids, partial(change, number)) for number in range(_rounds(bench))]
+            samples += rounds
+            for name in pids:
+                cost_s = median(sample.cpu_s[name] - quiet[name] * sample.wall_s for sample in rounds)
+                readings[COSTS, f"{name}: {text}", "s"] = max(0.0, round(cost_s, 4))
+        await _verify(cluster, _rounds(bench))
+        for name, pid in pids.items():
+            readings[USAGE, f"{name}: CPU usage during the changes", "%"] = _usage(samples, name)
+            readings[USAGE, f"{name}: peak memory", "B"] = _memory_bytes(pid, "VmHWM")
+        return readings
+
+
+async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Readings) -> dict[str, int]:
+    """Starts the leader's node, the controller and then the worker. Returns the PIDs to measure, by name."""
+    bench.progress("starting the controller's node")
+    await cluster.start_node(LEADER)
+    await cluster.wait(LEADER, lambda: b"links" in cluster.mocks.profile_of(LEADER), "it has a profile")
+    await _publish_all(cluster)
+    bench.progress("assigning addresses")
+    leader = cluster.daemons[LEADER]
+    began, leader_s = time.monotonic(), leader.cpu_s
+    controller = cluster.start_controller()
+    await cluster.await_addresses([0])
+    readings[STARTS, "the first Service has an address", "s"] = time.monotonic() - began
+    await cluster.await_addresses(range(1, size.services))
+    readings[STARTS, "all Services have an address", "s"] = time.monotonic() - began
+    readings[STARTS, f"{CONTROLLER}: CPU time until then", "s"] = _cpu_s(controller.pid)
+    readings[STARTS, f"{LEADER_DAEMON}: CPU time until then", "s"] = leader.cpu_s - leader_s
+    await _publish_all(cluster)
+    bench.progress("starting another node")
+    began = time.monotonic()
+    await cluster.start_node(WORKER)
+    readings[STARTS, "a new daemon can allocate", "s"] = time.monotonic() - began
+    await cluster.wait(WORKER, cluster.announces_all, "it announces its Services")
+    await cluster.wait(WORKER, cluster.routes_all, "it has all routes")
+    readings[STARTS, "its node has all routes and announces its Services", "s"] = time.monotonic() - began
+    found = {
+        DAEMON: cluster.daemons[WORKER].pid,
+        ROUTES: cluster.routes[WORKER].pid,
+        CONTROLLER: controller.pid,
+        LEADER_DAEMON: leader.pid,
+    }
+    pids = {name: pid for name, pid in found.items() if pid}
+    for name in (DAEMON, ROUTES):
+        readings[STARTS, f"{name}: CPU time until then", "s"] = _cpu_s(pids[name])
+    for name in cluster.daemons:
+        await cluster.wait(name, partial(_has_all_profiles, cluster, name), "it has all profiles", poll_s=2)
+    return pids
+
+
+async def _publish_all(cluster: LargeCluster) -> None:
+    for name in cluster.hosts:
+        cluster.publish(name, is_pushed=False)
+        await asyncio.sleep(0)
+
+
+def _has_all_profiles(cluster: LargeCluster, name: str) -> bool:
+    members = cluster.daemons[name].ask("GET", "/v1/members")
+    return sum(bool(member["interface_addresses"]) for member in members) == len(cluster.hosts) + 2
+
+
+def _changes(cluster: LargeCluster, size: Size) -> dict[str, Callable[[int], Awaitable[None]]]:
+    """Returns a function for each kind of change, which takes the number of the round."""
+    mocks = [*cluster.hosts]
+
+    async def change_endpoint(number: int) -> None:
+        await set_endpoints(cluster.client, "web-1", mocks[: 2 - number % 2])
+
+    async def change_own_endpoint(number: int) -> None:
+        await set_endpoints(cluster.client, "web-0", [WORKER][: number % 2])
+
+    async def transfer(number: int) -> None:
+        cluster.mocks.transfer(mocks[1 + number], mocks[-1])
+
+    async def create_service(number: int) -> None:
+        service = size.nodes * size.services + 1 + number
+        while cluster.node_of(service) == WORKER:
+            service += ROUNDS
+        await cluster.create_services([service])
+        await cluster.await_addresses([service])
+        cluster.publish(cluster.node_of(service))
+
+    return {
+        ENDPOINT: change_endpoint,
+        OWN_ENDPOINT: change_own_endpoint,
+        TRANSFER: transfer,
+        "a new Service": create_service,
+        "a node joins": lambda number: cluster.join(mocks[1 + number]),
+        "a node fails": lambda number: cluster.fail(mocks[len(mocks) // 3 + number]),
+    }
+
+
+async def _verify(cluster: LargeCluster, rounds: int) -> None:
+    """Checks that the changes have had their effect on the worker, because ignoring them would be cheap."""
+
+    def count_dead() -> int:
+        return sum(it["state"] == "dead" for it in cluster.daemons[WORKER].ask("GET", "/v1/members"))
+
+    await cluster.wait(WORKER, cluster.announces_all, "it announces its Services")
+    await cluster.wait(WORKER, lambda: count_dead() == rounds, "only the failed nodes are dead")
+    await cluster.wait(WORKER, cluster.routes_all, "it routes the transferred ranges")
+
+
+class _Sample(NamedTuple):
+    wall_s: float
+    cpu_s: Mapping[str, float]
+
+
+async def _sample(pids: Mapping[str, int], change: Callable[[], Awaitable[None]] | None = None) -> _Sample:
+    """Makes a change, and measures each process until the worker has handled it. An idle round is fixed."""
+    began, before = time.monotonic(), {name: _cpu_s(pid) for name, pid in pids.items()}
+    if change:
+        await change()
+    await asyncio.sleep(ROUND_S)
+    while True:
+        sample = _Sample(time.monotonic() - began, {name: _cpu_s(pids[name]) - before[name] for name in pids})
+        needed_s = min(ROUND_S + PAUSE_FACTOR * (sample.cpu_s[DAEMON] + sample.cpu_s[ROUTES]), ROUND_MAX_S)
+        if not change or sample.wall_s >= needed_s:
+            return sample
+        await asyncio.sleep(needed_s - sample.wall_s)
+
+
+def _usage(samples: Sequence[_Sample], name: str) -> float:
+    return sum(sample.cpu_s[name] for sample in samples) / sum(sample.wall_s for sample in samples)
+
+
+def _cpu_s(pid: int) -> float:
+    """Returns the CPU time of a process and its exited children. `/proc` alone counts in steps of 10 ms."""
+    children = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    clock = ~pid << 3 | 2  # the ID that clock_getcpuclockid(3) returns on Linux
+    return time.clock_gettime(clock) + sum(map(int, children)) / os.sysconf("SC_CLK_TCK")
+
+
+def _memory_bytes(pid: int, field: str) -> int:
+    (kibibytes,) = re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+    return int(kibibytes) << 10

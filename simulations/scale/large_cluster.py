@@ -1,0 +1,267 @@
+"""
+A large Kubernetes cluster in which two nodes are real, and all others are `MockMembers`.
+
+Both real nodes run the daemon and `weaveipam routes` with the default pod network, and the *leader* also runs
+the controller. All nodes are on one layer 2 segment. The API server is real, and has a Node and a daemon pod
+for every node. The processes are used only through their command lines, sockets and Kubernetes objects.
+
+The processes are started from the working directory, so run the benchmark with `python -P` in the checkout of
+another release to measure that release.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import socket
+import subprocess
+import time
+import tomllib
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing, suppress
+from dataclasses import replace
+from functools import partial
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from simulations.bench.claims import for_each
+from simulations.scale import cluster_objects
+from simulations.scale.fleet import KEYRING, PRESET
+from simulations.scale.mock_members import MockMembers
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.announcing_cluster import PodPlan
+from simulations.testbeds.hosts.namespaces import Lab, hardware_address
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, DaemonError, HttpError
+from simulations.testbeds.hosts.routed_cluster import RoutesProcess
+from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, install_controller
+from weaveipam.config.pools import parse_pools
+from weaveipam.kube.access import from_kubeconfig
+from weaveipam.kube.client import CONFIG_MAPS, Client
+from weaveipam.kube.discovery import OBJECT
+from weaveipam.kube.keys import KeySecret, SecretContent
+from weaveipam.kube.service_status import LABEL, SERVICES
+from weaveipam.kube.watch import follow
+
+SEGMENT = IPv4Network("198.18.0.0/16")
+MOCK_HOSTS = IPv4Network("198.18.32.0/19")
+"""The addresses of the mock members, all of which one network namespace responds for."""
+SERVICE_POOL = '\n[[pool]]\nname = "lan"\nranges = ["198.18.128.0/20"]\nservices = "local"\n'
+MOCK_HOST, LEADER, WORKER = "mocks", "real-leader", "real-worker"
+"""The host of the mock members and the API server, and the names of the two real nodes."""
+ADDRESSES = {MOCK_HOST: SEGMENT[1], LEADER: SEGMENT[2], WORKER: SEGMENT[3]}
+PATIENCE_S = 300.0
+"""The timeout for every wait, in seconds."""
+
+
+def add_hosts(lab: Lab) -> str:
+    """Adds the cluster's hosts to a lab, and returns the namespace in which to call `LargeCluster.open`."""
+    for name, address in ADDRESSES.items():
+        namespace = lab.add_host(name, f"{address}/{SEGMENT.prefixlen}")
+        route = f"local {MOCK_HOSTS} dev lo" if name == MOCK_HOST else f"default via {ADDRESSES[MOCK_HOST]}"
+        _ip(namespace, f"route add {route}")
+    return str(lab.place(MOCK_HOST).namespace)
+
+
+class LargeCluster:
+    """A cluster in which Service N has its endpoint on, and is announced by, `nodes[N % len(nodes)]`."""
+
+    def __init__(self, directory: Path, lab: Lab, client: Client, stack: AsyncExitStack, count: int) -> None:
+        self._directory = directory
+        self._lab = lab
+        self._stack = stack
+        self.client = client
+        """An API client with administrator credentials."""
+        self.hosts = {f"node-{number:04}": str(MOCK_HOSTS[1 + number]) for number in range(count - 2)}
+        """The address of each mock member, by name."""
+        self.nodes = [WORKER, *self.hosts]
+        config = yaml.safe_load((MANIFESTS / "config.yaml").read_text())["data"]["config.toml"]
+        self._config = directory / "config.toml"
+        self._config.write_text(config + SERVICE_POOL)
+        pools = parse_pools("pool", tomllib.loads(self._config.read_text())["pool"], [])
+        self.mocks = MockMembers(self.hosts, sorted(pools, key=lambda pool: pool.name != "pods"))
+        self._held: dict[str, list[str]] = {}
+        """The Service addresses that each node announces, by name."""
+        self._port = int(client.access.server.rpartition(":")[2])
+        self.daemons = {name: Daemon(self._plan(name)) for name in (LEADER, WORKER)}
+        self.routes = {
+            name: RoutesProcess(daemon, [f"--config={self._config}"]) for name, daemon in self.daemons.items()
+        }
+
+    @classmethod
+    @asynccontextmanager
+    async def open(cls, directory: Path, lab: Lab, count: int) -> AsyncIterator[LargeCluster]:
+        """Starts the API server and the mock members of a cluster with `count` nodes, but no real node."""
+        async with AsyncExitStack() as stack:
+            server = stack.enter_context(ApiServer(directory))
+            client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
+            cluster = cls(directory, lab, client, stack, count)
+            await cluster._install(server.kubeconfig)
+            await stack.enter_async_context(cluster.mocks.running())
+            yield cluster
+
+    def _plan(self, name: str) -> PodPlan:
+        return PodPlan(
+            name=name,
+            directory=self._directory / name,
+            place=self._lab.place(name),
+            preset=PRESET,
+            config=self._config,
+            account=self._directory / "account",
+            port=self._port,
+        )
+
+    async def _install(self, kubeconfig: Path) -> None:
+        """Creates the objects of an installation whose cluster has already formed."""
+        client, account = self.client, self._directory / "account"
+        account.mkdir()
+        # A daemon uses the listed peers only to join, so a few of them suffice.
+        (account / "token").write_text(await install(client, dict([*self.hosts.items()][:100])))
+        (account / "namespace").write_text(NAMESPACE)
+        shutil.copy(kubeconfig.with_name("ca.crt"), account)
+        text = await install_controller(client, MANIFESTS, await asyncio.to_thread(kubeconfig.read_text))
+        (self._directory / "controller.conf").write_text(text)
+        await apply(client, MANIFESTS / "config.yaml", *(MANIFESTS.parent / "services").glob("*-rights.yaml"))
+        for name, data in (
+            ("weaveipam", {"config.toml": self._config.read_text()}),
+            (OBJECT, {"cluster": self.mocks.cluster_id.hex()}),
+        ):
+            await client.patch(CONFIG_MAPS, name, {"data": data}, NAMESPACE)
+        async with Client(replace(client.access, namespace=NAMESPACE)) as in_namespace:
+            secret = KeySecret(in_namespace)
+            await secret.read()
+            await secret.write(SecretContent(KEYRING))
+        hosts = [*self.hosts.items(), *((name, str(ADDRESSES[name])) for name in self.daemons)]
+        await for_each(range(len(hosts)), lambda number: cluster_objects.create_node(client, *hosts[number]))
+        for name in self.daemons:
+            await cluster_objects.mark_ready(client, name)
+
+    # Processes
+
+    async def start_node(self, name: str) -> None:
+        """Starts a real node's daemon and routes process, and waits until the daemon can allocate."""
+        daemon, namespace = self.daemons[name], self._lab.place(name).namespace
+        listener = within(namespace, partial(socket.create_server, ("127.0.0.1", self._port)))
+        self._stack.callback((await asyncio.start_server(self._forward, sock=listener)).close)
+        for process in (daemon, self.routes[name]):
+            process.start()
+            self._stack.callback(process.kill)
+        await self.wait(name, lambda: daemon.ask("GET", "/readyz") is not None, "the daemon is ready")
+
+    def start_controller(self) -> subprocess.Popen[bytes]:
+        """Starts the controller for the leader's daemon, but in the API server's network namespace."""
+        leader = self.daemons[LEADER]
+        command = [
+            *("env", f"KUBECONFIG={self._directory / 'controller.conf'}", *WEAVEIPAM, "controller"),
+            *(f"--socket={leader.socket}", f"--namespace={NAMESPACE}", "--log-format=json"),
+        ]
+        with (self._directory / "controller.log").open("wb") as log:
+            process = subprocess.Popen(command, stdout=log, stderr=log)
+        self._stack.callback(process.wait)
+        self._stack.callback(process.kill)
+        return process
+
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Proxies a connection from a node's loopback interface to the API server."""
+        upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", self._port)
+        with suppress(asyncio.CancelledError):  # Python 3.11 logs an error if a handler is cancelled
+            await asyncio.gather(_copy(reader, upstream_writer), _copy(upstream_reader, writer))
+
+    # Changes
+
+    async def create_services(self, numbers: Collection[int]) -> None:
+        """Creates Services with endpoints. They get their addresses once the controller runs."""
+        create = partial(cluster_objects.create_balancer, self.client)
+        await for_each(numbers, lambda number: create(f"web-{number}", self.node_of(number)))
+
+    def node_of(self, number: int) -> str:
+        """Returns the node that has the endpoint of a Service."""
+        return self.nodes[number % len(self.nodes)]
+
+    async def await_addresses(self, numbers: Collection[int]) -> None:
+        """Waits until Services have addresses, and records them for the next `publish` of their nodes."""
+        pending = {f"web-{number}": self.node_of(number) for number in numbers}
+        fields = f"metadata.name={min(pending)}" if len(pending) == 1 else ""
+        watch = follow(self.client, SERVICES, cluster_objects.SERVICE_NAMESPACE, labels=LABEL, fields=fields)
+        async with asyncio.timeout(PATIENCE_S), aclosing(watch):
+            while pending:
+                for item in (await anext(watch)).items:
+                    ingress = item["status"]["loadBalancer"].get("ingress")
+                    if ingress and (node := pending.pop(item["metadata"]["name"], None)):
+                        self._held.setdefault(node, []).append(ingress[0]["ip"])
+
+    def publish(self, name: str, *, is_pushed: bool = True) -> None:
+        """Publishes the leader's profile for a mock member, but with its own host and Service addresses."""
+        profile = json.loads(self.mocks.profile_of(LEADER))
+        (link,) = (link for link in profile["links"] if link[1])
+        # The members share the hardware address of their host, whose kernel responds to the probes.
+        link[1:3] = [f"{self.hosts[name]}/{SEGMENT.prefixlen}"], hardware_address(ADDRESSES[MOCK_HOST])
+        profile["terms"] = dict.fromkeys(self._held.get(name, ()), 2)
+        if profile["terms"]:
+            profile["is_holding"] = True
+        self.mocks.publish(name, json.dumps(profile, separators=(",", ":")).encode(), is_pushed=is_pushed)
+
+    async def join(self, donor: str) -> None:
+        """Adds a mock node, which publishes its profile and gets addresses from `donor`."""
+        name = f"node-{len(self.hosts):04}"
+        self.hosts[name] = host = str(MOCK_HOSTS[1 + len(self.hosts)])
+        await cluster_objects.create_node(self.client, name, host)
+        await self.mocks.join(name, host)
+        self.publish(name)
+        self.mocks.transfer(donor, name)
+
+    async def fail(self, name: str) -> None:
+        """Cuts the power of a mock node, so that it responds neither to gossip nor to ARP."""
+        _ip(self._lab.place(MOCK_HOST).namespace, f"route add blackhole {self.hosts[name]} table local")
+        await self.mocks.fail(name)
+
+    # Observations
+
+    async def wait(self, name: str, condition: Callable[[], object], what: str, poll_s: float = 0.2) -> None:
+        """
+        Polls a condition about a real node in a thread, until it is true. Failed requests count as false.
+
+        Raises:
+            DaemonError: the node's daemon has exited, or time ran out.
+        """
+        daemon, deadline = self.daemons[name], time.monotonic() + PATIENCE_S
+        while time.monotonic() < deadline:
+            daemon.assert_running()
+            with suppress(OSError, HttpError):
+                if await asyncio.to_thread(condition):
+                    return
+            await asyncio.sleep(poll_s)
+        raise DaemonError(f"timed out waiting on {name} until {what}:\n{daemon.log_tail()}")
+
+    def routes_all(self) -> bool:
+        """Returns whether the worker's kernel routes a sample of pod addresses to their owners."""
+        for address, owner in self.mocks.samples.items():
+            (route,) = self._show(f"route get {IPv4Address(address)}")
+            if route.get("gateway") != self.hosts[owner]:
+                return False
+        return True
+
+    def announces_all(self) -> bool:
+        """Returns whether the worker has the addresses of the Services with an endpoint on it."""
+        found = self._show("address show to 198.18.128.0/20")
+        held = {entry["local"] for link in found for entry in link["addr_info"] if entry}
+        return held >= {*self._held[WORKER]}
+
+    def _show(self, command: str) -> Any:
+        return json.loads(_ip(self._lab.place(WORKER).namespace, f"-json {command}"))
+
+
+def _ip(namespace: str | None, command: str) -> bytes:
+    words = ["ip", "-netns", str(namespace), *command.split()]
+    return subprocess.run(words, check=True, capture_output=True).stdout
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with suppress(OSError), closing(writer):
+        while data := await reader.read(1 << 16):
+            writer.write(data)
+            await writer.drain()

@@ -238,7 +238,7 @@ class ServiceAllocator:
             (member["name"], member["incarnation"], member["state"], member["removed"]) for member in members
         }
         if before and before != self._members:
-            self._resyncs.add_after(None, RETRY_S)
+            self._resyncs.add_after(None, self._manager.pools.stretched(RETRY_S))  # it queries every member
             self._ledger.update_pledges_soon()
 
     def _enqueue_unallocated(self) -> None:

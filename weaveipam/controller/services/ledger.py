@@ -62,6 +62,7 @@ class ServiceLedger:
         source = Source(CONFIG_MAPS, namespace=manager.namespace, fields=f"metadata.name={NAME}")
         self._informer = controller.informer(source, optional=True)
         self._write_lock = asyncio.Lock()
+        self._read_lock = asyncio.Lock()
         self._required: Collection[Pledger] = ()
         """The daemons that must have pledged: each member, and each owner of addresses."""
         self._running: Collection[Pledger] = ()
@@ -239,9 +240,12 @@ class ServiceLedger:
         return not without({ip.family: (ip.addresses,)}, self.exclusive())
 
     async def _read_members(self, max_age_s: float = MEMBER_CACHE_S) -> None:
-        daemon, now = self._manager.daemon, self._manager.clock.now()
-        if now < self._members_read_at + max_age_s:
-            return
+        async with self._read_lock:  # concurrent callers share one read
+            if self._manager.clock.now() >= self._members_read_at + max_age_s:
+                await self._fetch_members()
+
+    async def _fetch_members(self) -> None:
+        daemon = self._manager.daemon
         states = {
             (member["name"], member["incarnation"]): member["state"]
             for member in await daemon.members()
@@ -252,7 +256,7 @@ class ServiceLedger:
         pledgers = {identity: Pledger.of(*identity) for identity in owners.union(states)}
         self._required = pledgers.values()
         self._running = [pledgers[identity] for identity, state in states.items() if state != "dead"]
-        self._members_read_at, self._pledged = now, None
+        self._members_read_at, self._pledged = self._manager.clock.now(), None
 
 
 def _holds_services(table: Table) -> bool:

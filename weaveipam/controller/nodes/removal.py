@@ -201,7 +201,7 @@ class RemovalPlanner:
         unreachable = _unreachable_identities(members, {*absent, *bound_unreachable})
         self._down_since = _start_times(self._down_since, unreachable, now)
         # Check that this API server has the Nodes of the running daemons.
-        strays = [member for member in inside if member.is_reachable and not _has_node(member, by_uid, bound)]
+        strays = _strays(inside, by_uid, bound)
         self._stray_since = _start_times(self._stray_since, [member.identity for member in strays], now)
         if _too_many_strays(strays, reachable):
             # This can be temporary. Several hosts may just have been powered off, for example when nodes are
@@ -211,9 +211,11 @@ class RemovalPlanner:
                 return RemovalPlan(bindings=bound)
             self._gone_since.clear()
             return RemovalPlan(bindings=bound, events=(_strays_event(sorted(it.name for it in lasting)),))
-        removable = [identity for identity in gone if not _may_be_back(identity, by_uid, bound)]
+        may_be_back = _nodes_without_daemon(nodes, bound)
+        removable = [identity for identity in gone if name_of(identity) not in may_be_back]
         removed = [member.identity for member in members if member.is_removed and member.identity in bindings]
-        stuck = [it for it in self._overdue(self._down_since, now) if it not in {*removable, *earlier}]
+        to_remove = {*removable, *earlier}
+        stuck = [it for it in self._overdue(self._down_since, now) if it not in to_remove]
         no_daemon = {node.name for node in nodes}.difference(map(name_of, reachable))
         leaving = tuple(sorted(node.name for node in nodes if node.is_leaving))
         stuck_inside = [identity for identity in stuck if not self._is_outside(identity)]
@@ -319,21 +321,27 @@ def _too_many_strays(strays: Collection[MemberInfo], reachable: Collection[str])
     return len(strays) > STRAYS_MAX or (bool(strays) and len(strays) == len(reachable))
 
 
-def _has_node(member: MemberInfo, by_uid: Mapping[str, NodeInfo], bound: Bindings) -> bool:
-    uid = bound.get(member.identity)
-    return uid in by_uid if uid else any(node.name == member.name for node in by_uid.values())
+def _strays(
+    members: Collection[MemberInfo], by_uid: Mapping[str, NodeInfo], bound: Bindings
+) -> list[MemberInfo]:
+    """Returns the reachable members whose Node is missing. An unbound member's Node is found by name."""
+    names = {node.name for node in by_uid.values()}
+
+    def has_node(member: MemberInfo) -> bool:
+        uid = bound.get(member.identity)
+        return uid in by_uid if uid else member.name in names
+
+    return [member for member in members if member.is_reachable and not has_node(member)]
 
 
-def _may_be_back(identity: str, by_uid: Mapping[str, NodeInfo], bound: Bindings) -> bool:
+def _nodes_without_daemon(nodes: Collection[NodeInfo], bound: Bindings) -> set[str]:
     """
-    Returns whether a daemon's host may have registered again, and be running pods without a daemon.
+    Returns the names of the Nodes in service on which no daemon has been seen.
 
-    That is possible as long as there is a Node of the same name on which no daemon has been seen.
+    The host of a former daemon with such a name may have registered again, and be running pods.
     """
-    name, used = name_of(identity), set(bound.values())
-    return any(
-        node.name == name and node.uid not in used and not node.is_out_of_service for node in by_uid.values()
-    )
+    used = set(bound.values())
+    return {node.name for node in nodes if node.uid not in used and not node.is_out_of_service}
 
 
 def _update_bindings(

@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import tempfile
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from statistics import median
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from simulations.bench.bench import Bench, FailedError
 from simulations.bench.results import Row, Table
@@ -24,6 +25,8 @@ from simulations.scale.large_cluster import LEADER, WORKER, LargeCluster, add_ho
 from simulations.testbeds.apiserver import PROGRAMS, find_programs
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
+
+T = TypeVar("T")
 
 
 class Size(NamedTuple):
@@ -37,8 +40,8 @@ SIZES = (Size(50, 100), Size(100, 2_000), Size(1_000, 2_000), Size(5_000, 2_000)
 """The first size is the baseline."""
 TARGET_SIZE = SIZES[2]
 """The size at which the targets apply."""
-NODES_MIN = 30
-"""The fewest nodes to which `--share` reduces a cluster, so that there are enough to change."""
+NODES_MIN, SERVICES_MIN = 30, 2
+"""The fewest nodes and Services to which `--share` reduces a cluster, so that there are enough to change."""
 GROWTH_MAX = 2.0
 """The maximum cost of an endpoint change or a transfer, as a multiple of its cost in the baseline."""
 LIMITS_BYTES = {"daemon": 256 << 20, "routes": 128 << 20, "controller": 256 << 20}
@@ -46,6 +49,8 @@ LIMITS_BYTES = {"daemon": 256 << 20, "routes": 128 << 20, "controller": 256 << 2
 ROUNDS = 6
 """The number of changes of each kind."""
 IDLE_SAMPLES = 30
+SETTLE_S_PER_NODE = 0.004
+"""The pause after the controller's start, in which it queries every member, in seconds per node."""
 ROUND_S, ROUND_MAX_S = 1.0, 10.0
 PAUSE_FACTOR = 5
 """How many times its CPU time a round is extended, because busy processes pause before the next change."""
@@ -61,13 +66,23 @@ COSTS, USAGE, STARTS = "CPU time per change", "Large clusters", "Startup in larg
 TEXTS = {
     COSTS: "Median CPU time of {rounds} changes, without that of an idle process. Periodic work is excluded.",
     USAGE: "Idle CPU usage is averaged over {idle} s. Changes follow each other at most once per second.",
-    STARTS: "A new node joins when all Services have addresses. The controller starts when none has one.",
+    STARTS: "The controller starts, then the Services are created, and then a new node joins.",
 }
 
 
 def measure(bench: Bench, sizes: Sequence[Size] = SIZES) -> list[Table]:
+    """Measures one cluster of each size. `bench.share` scales the sizes, the rounds and the idle time."""
+    columns: dict[str, Readings] = {}
+    for full in sizes:
+        size = Size(max(NODES_MIN, bench.scaled(full.nodes)), max(SERVICES_MIN, bench.scaled(full.services)))
+        readings = run_with_hosts(bench, partial(_measure, bench, size))
+        columns[f"{size.nodes:,} nodes, {size.services:,} Services"] = readings
+    return _tables(bench, columns, [size == TARGET_SIZE for size in sizes])
+
+
+def run_with_hosts(bench: Bench, work: Callable[[Path, Lab], Coroutine[None, None, T]]) -> T:
     """
-    Measures one cluster of each size. `bench.share` scales the sizes, the rounds and the idle time.
+    Calls `work` with a directory and the hosts for a `LargeCluster`, in the namespace of its mock members.
 
     Raises:
         FailedError: this process cannot create network namespaces, or Kubernetes is not installed.
@@ -76,14 +91,9 @@ def measure(bench: Bench, sizes: Sequence[Size] = SIZES) -> list[Table]:
         raise FailedError(reason)
     if missing := {*PROGRAMS} - find_programs(os.environ).keys():
         raise FailedError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
-    columns: dict[str, Readings] = {}
-    for number, full in enumerate(sizes):
-        size = Size(max(NODES_MIN, bench.scaled(full.nodes)), bench.scaled(full.services))
-        (directory := bench.directory / str(number)).mkdir()
-        with Lab() as lab:
-            work = partial(asyncio.run, _measure(bench, directory, lab, size))
-            columns[f"{size.nodes:,} nodes, {size.services:,} Services"] = within(add_hosts(lab), work)
-    return _tables(bench, columns, [size == TARGET_SIZE for size in sizes])
+    directory = Path(tempfile.mkdtemp(prefix="", dir=bench.directory))
+    with Lab() as lab:
+        return within(add_hosts(lab), lambda: asyncio.run(work(directory, lab)))
 
 
 def _tables(bench: Bench, columns: Mapping[str, Readings], has_target: Sequence[bool]) -> list[Table]:
@@ -114,10 +124,9 @@ def _rounds(bench: Bench) -> int:
     return 2 * bench.scaled(ROUNDS // 2)
 
 
-async def _measure(bench: Bench, directory: Path, lab: Lab, size: Size) -> Readings:
-    bench.progress(f"creating {size.nodes:,} nodes and {size.services:,} Services")
+async def _measure(bench: Bench, size: Size, directory: Path, lab: Lab) -> Readings:
+    bench.progress(f"creating {size.nodes:,} nodes")
     async with LargeCluster.open(directory, lab, size.nodes) as cluster:
-        await cluster.create_services(range(size.services))
         readings: Readings = {}
         pids = await _start(bench, cluster, size, readings)
         bench.progress("idle")
@@ -148,16 +157,22 @@ async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Read
     await cluster.start_node(LEADER)
     await cluster.wait(LEADER, lambda: b"links" in cluster.mocks.profile_of(LEADER), "it has a profile")
     await _publish_all(cluster)
-    bench.progress("assigning addresses")
-    leader = cluster.daemons[LEADER]
-    began, leader_s = time.monotonic(), leader.cpu_s
-    controller = cluster.start_controller()
+    bench.progress("starting the controller")
+    await cluster.create_service_pool()
+    await cluster.create_services([0])
+    began, controller, leader = time.monotonic(), cluster.start_controller(), cluster.daemons[LEADER]
     await cluster.await_addresses([0])
-    readings[STARTS, "the first Service has an address", "s"] = time.monotonic() - began
-    await cluster.await_addresses(range(1, size.services))
-    readings[STARTS, "all Services have an address", "s"] = time.monotonic() - began
-    readings[STARTS, f"{CONTROLLER}: CPU time until then", "s"] = _cpu_s(controller.pid)
-    readings[STARTS, f"{LEADER_DAEMON}: CPU time until then", "s"] = leader.cpu_s - leader_s
+    readings[STARTS, "the controller has created the pool and assigned an address", "s"] = (
+        time.monotonic() - began
+    )
+    await asyncio.sleep(SETTLE_S_PER_NODE * size.nodes)
+    bench.progress(f"creating {size.services:,} Services")
+    began, controller_s, leader_s = time.monotonic(), _cpu_s(controller.pid), leader.cpu_s
+    others = range(1, size.services)
+    await asyncio.gather(cluster.await_addresses(others), cluster.create_services(others))
+    readings[STARTS, "all Services are created and have an address", "s"] = time.monotonic() - began
+    readings[STARTS, f"{CONTROLLER}: CPU time for them", "s"] = _cpu_s(controller.pid) - controller_s
+    readings[STARTS, f"{LEADER_DAEMON}: CPU time for them", "s"] = leader.cpu_s - leader_s
     await _publish_all(cluster)
     bench.progress("starting another node")
     began = time.monotonic()

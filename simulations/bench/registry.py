@@ -14,6 +14,7 @@ from typing import TypeAlias
 from simulations.bench import (
     allocation_cost,
     api_load,
+    api_writes,
     backups,
     blocks,
     claims,
@@ -74,6 +75,7 @@ BENCHMARKS: Mapping[str, Benchmark] = {
     "balancing": Benchmark("LoadBalancer address assignment", services.measure),
     "failover": Benchmark("LoadBalancer failover", failover.measure),
     "watching": Benchmark("API server load", api_load.measure),
+    "api-writes": Benchmark("Writes to the API server", api_writes.measure),
     "large-clusters": Benchmark("Large clusters", large_clusters.measure),
     "noting": Benchmark("Node updates", node_changes.measure),
     "leading": Benchmark("Controller leader change", many_pools.new_leader),

@@ -18,6 +18,7 @@ import socket
 import subprocess
 import time
 import tomllib
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing, suppress
 from dataclasses import replace
@@ -38,8 +39,16 @@ from simulations.testbeds.hosts.namespaces import Lab, hardware_address
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, DaemonError, HttpError
 from simulations.testbeds.hosts.routed_cluster import RoutesProcess
-from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, install_controller
+from simulations.testbeds.installation import (
+    MANIFESTS,
+    NAMESPACE,
+    apply,
+    install,
+    install_controller,
+    schedule,
+)
 from weaveipam.config.pools import parse_pools
+from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client
 from weaveipam.kube.discovery import OBJECT
@@ -50,11 +59,25 @@ from weaveipam.kube.watch import follow
 SEGMENT = IPv4Network("198.18.0.0/16")
 MOCK_HOSTS = IPv4Network("198.18.32.0/19")
 """The addresses of the mock members, all of which one network namespace responds for."""
-SERVICE_POOL = '\n[[pool]]\nname = "lan"\nranges = ["198.18.128.0/20"]\nservices = "local"\n'
+SERVICE_POOL, SERVICE_RANGE = "lan", "198.18.128.0/20"
 MOCK_HOST, LEADER, WORKER = "mocks", "real-leader", "real-worker"
 """The host of the mock members and the API server, and the names of the two real nodes."""
 ADDRESSES = {MOCK_HOST: SEGMENT[1], LEADER: SEGMENT[2], WORKER: SEGMENT[3]}
-PATIENCE_S = 300.0
+AUDIT_POLICY = {
+    "apiVersion": "audit.k8s.io/v1",
+    "kind": "Policy",
+    "omitStages": ["RequestReceived"],
+    "rules": [
+        {"level": "None", "resources": [{"group": "coordination.k8s.io"}, {"group": "authorization.k8s.io"}]},
+        {
+            "level": "Metadata",
+            "userGroups": ["system:serviceaccounts"],
+            "verbs": ["create", "update", "patch", "delete"],
+        },
+    ],
+}
+"""Logs the writes of weaveipam, except for the Lease and for access reviews, which are not stored."""
+PATIENCE_S = 900.0
 """The timeout for every wait, in seconds."""
 
 
@@ -81,12 +104,18 @@ class LargeCluster:
         self.nodes = [WORKER, *self.hosts]
         config = yaml.safe_load((MANIFESTS / "config.yaml").read_text())["data"]["config.toml"]
         self._config = directory / "config.toml"
-        self._config.write_text(config + SERVICE_POOL)
-        pools = parse_pools("pool", tomllib.loads(self._config.read_text())["pool"], [])
-        self.mocks = MockMembers(self.hosts, sorted(pools, key=lambda pool: pool.name != "pods"))
+        self._config.write_text(config)
+        (pool,) = parse_pools("pool", tomllib.loads(config)["pool"], [])
+        self.mocks = MockMembers(self.hosts, pool)
         self._held: dict[str, list[str]] = {}
         """The Service addresses that each node announces, by name."""
         self._port = int(client.access.server.rpartition(":")[2])
+        self.daemon_access = replace(
+            client.access, certificate=None, key=None, token=directory / "account/token", namespace=NAMESPACE
+        )
+        """The credentials of the daemons' service account."""
+        self._audited = 0
+        """The number of entries in the audit log that `take_writes` has counted."""
         self.daemons = {name: Daemon(self._plan(name)) for name in (LEADER, WORKER)}
         self.routes = {
             name: RoutesProcess(daemon, [f"--config={self._config}"]) for name, daemon in self.daemons.items()
@@ -97,7 +126,9 @@ class LargeCluster:
     async def open(cls, directory: Path, lab: Lab, count: int) -> AsyncIterator[LargeCluster]:
         """Starts the API server and the mock members of a cluster with `count` nodes, but no real node."""
         async with AsyncExitStack() as stack:
-            server = stack.enter_context(ApiServer(directory))
+            (directory / "audit.json").write_text(json.dumps(AUDIT_POLICY))
+            flags = ("--audit-policy-file=audit.json", "--audit-log-path=audit.log")
+            server = stack.enter_context(ApiServer(directory, flags=flags))
             client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
             cluster = cls(directory, lab, client, stack, count)
             await cluster._install(server.kubeconfig)
@@ -121,18 +152,15 @@ class LargeCluster:
         account.mkdir()
         # A daemon uses the listed peers only to join, so a few of them suffice.
         (account / "token").write_text(await install(client, dict([*self.hosts.items()][:100])))
+        await schedule(client, len(self.hosts) + len(self.daemons))
         (account / "namespace").write_text(NAMESPACE)
         shutil.copy(kubeconfig.with_name("ca.crt"), account)
         text = await install_controller(client, MANIFESTS, await asyncio.to_thread(kubeconfig.read_text))
         (self._directory / "controller.conf").write_text(text)
         await apply(client, MANIFESTS / "config.yaml", *(MANIFESTS.parent / "services").glob("*-rights.yaml"))
-        for name, data in (
-            ("weaveipam", {"config.toml": self._config.read_text()}),
-            (OBJECT, {"cluster": self.mocks.cluster_id.hex()}),
-        ):
-            await client.patch(CONFIG_MAPS, name, {"data": data}, NAMESPACE)
-        async with Client(replace(client.access, namespace=NAMESPACE)) as in_namespace:
-            secret = KeySecret(in_namespace)
+        await client.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": self.mocks.cluster_id.hex()}}, NAMESPACE)
+        async with Client(self.daemon_access) as as_daemon:
+            secret = KeySecret(as_daemon)
             await secret.read()
             await secret.write(SecretContent(KEYRING))
         hosts = [*self.hosts.items(), *((name, str(ADDRESSES[name])) for name in self.daemons)]
@@ -160,7 +188,7 @@ class LargeCluster:
             *(f"--socket={leader.socket}", f"--namespace={NAMESPACE}", "--log-format=json"),
         ]
         with (self._directory / "controller.log").open("wb") as log:
-            process = subprocess.Popen(command, stdout=log, stderr=log)
+            process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
         self._stack.callback(process.wait)
         self._stack.callback(process.kill)
         return process
@@ -172,6 +200,13 @@ class LargeCluster:
             await asyncio.gather(_copy(reader, upstream_writer), _copy(upstream_reader, writer))
 
     # Changes
+
+    async def create_service_pool(self) -> None:
+        """Creates the WeavePool for Services. The members create the pool once the controller runs."""
+        # The default order would divide the pool among the members of a small cluster, which grant nothing.
+        spec = {"ranges": [SERVICE_RANGE], "services": "local", "order": "sequential"}
+        new = {"apiVersion": "weaveipam.io/v1", "kind": POOLS.name, "metadata": {"name": SERVICE_POOL}}
+        await self.client.create(POOLS, {**new, "spec": spec})
 
     async def create_services(self, numbers: Collection[int]) -> None:
         """Creates Services with endpoints. They get their addresses once the controller runs."""
@@ -247,9 +282,16 @@ class LargeCluster:
 
     def announces_all(self) -> bool:
         """Returns whether the worker has the addresses of the Services with an endpoint on it."""
-        found = self._show("address show to 198.18.128.0/20")
+        found = self._show(f"address show to {SERVICE_RANGE}")
         held = {entry["local"] for link in found for entry in link["addr_info"] if entry}
         return held >= {*self._held[WORKER]}
+
+    def take_writes(self) -> Counter[str]:
+        """Returns how often weaveipam has tried to write each object since the last call."""
+        lines = (self._directory / "audit.log").read_text().split("\n")[self._audited : -1]
+        self._audited += len(lines)
+        references = (json.loads(line)["objectRef"] for line in lines)
+        return Counter(f"{it['resource']} {it.get('namespace', '')}/{it.get('name')}" for it in references)
 
     def _show(self, command: str) -> Any:
         return json.loads(_ip(self._lab.place(WORKER).namespace, f"-json {command}"))

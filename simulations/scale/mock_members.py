@@ -18,12 +18,13 @@ import time
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import partial
 from itertools import count
 from random import Random
+from typing import NamedTuple
 
 from ring.ring import Peer, Run, Token
-from simulations.scale.fleet import FORMED_MS, KEYRING, PORT, PRESET
+from simulations.scale.fleet import KEYRING, PORT, PRESET
 from simulations.simulator.settled_cluster import SteadyState
 from weaveipam.controller.manager import in_background
 from weaveipam.core.gossip.gossip import Gossip
@@ -41,7 +42,9 @@ from weaveipam.core.protocol.messages.profiles import Profile, ProfileUpdate
 from weaveipam.core.protocol.messages.remote import RemoteRequest, RemoteResponse
 from weaveipam.core.protocol.messages.transfer import SpaceRequest
 from weaveipam.core.protocol.records import Owned
-from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
+from weaveipam.core.protocol.requests import Request, Response
+from weaveipam.core.protocol.requests.settings import Setting
+from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, MemberState, Pool, RingId
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
@@ -49,7 +52,7 @@ from weaveipam.daemon.transport import Transport
 from weaveipam.errors import PeerError
 
 RANGES_PER_MEMBER, RANGE_ADDRESSES = 2, 32
-"""The number and size of each member's ranges in the first pool. Each range needs one route."""
+"""The number and size of each member's ranges. Each range needs one route."""
 TICK_S = 0.05
 """Seconds between two runs of the responder's timers."""
 
@@ -64,27 +67,35 @@ class _Mock:
     profile_version: int = 0
 
 
+class _Packet(NamedTuple):
+    target: Endpoint
+    messages: Sequence[Message]
+    channel: Channel = Channel.DATAGRAM
+
+
 class MockMembers:
     """
     A cluster of mock members that formed long ago. It encrypts with `KEYRING`, and responds inside `running`.
 
     Args:
         hosts: The IP address of each member, by name. This process must be able to bind all of them.
-        pools: The cluster's pools. Every member owns a part of the first one.
+        pool: The cluster's first pool, which has a single range. Every member owns a part of it.
     """
 
-    def __init__(self, hosts: Mapping[str, str], pools: Sequence[Pool]) -> None:
+    def __init__(self, hosts: Mapping[str, str], pool: Pool) -> None:
         self._rng = Random(0)
         self._mocks: dict[str, _Mock] = {}
         self._endpoints: dict[Endpoint, _Mock] = {}
         self._daemons: dict[Peer, Endpoint] = {}
         """The real daemons that have contacted a member."""
+        self._replies: dict[bytes, list[_Packet]] = {}
+        """The replies to the packets of this tick, by content, because daemons send many members the same."""
         self._responder, *others = [self._add(name, host) for name, host in hosts.items()]
         me = self._responder.peer
-        genesis = ClusterGenesis(self._rng.randbytes(16), (me,), tuple(sorted(pools, key=lambda it: it.name)))
+        genesis = ClusterGenesis(self._rng.randbytes(16), (me,), (pool,))
         self.cluster_id = codec.cluster_id(genesis)
-        self._ring = RingId(pools[0].network, pools[0].ranges[0].family)
-        self._runs = {mock.peer.name: [*_runs_of(mock.peer, pools[0], number, len(others))]
+        self._ring = RingId(pool.network, pool.ranges[0].family)
+        self._runs = {mock.peer.name: [*_runs_of(mock.peer, pool, number, len(others))]
                       for number, mock in enumerate(others)}  # fmt: skip
         """The ranges that each member has not given away yet."""
         self.samples = {
@@ -92,12 +103,16 @@ class MockMembers:
         }
         """The owners of some addresses, including one of every transferred range."""
         owned = [Owned(self._ring, run) for runs in self._runs.values() for run in runs]
-        owned += _remainder(me, pools, len(owned) * RANGE_ADDRESSES)
+        whole = pool.ranges[0].range
+        rest = Run(whole.start + len(owned) * RANGE_ADDRESSES, whole.stop, Token(0, 1), me, me)
+        owned.append(Owned(self._ring, rest))
         settled = SteadyState(genesis, [(mock.peer, mock.endpoint) for mock in self._mocks.values()], owned)
         settings = NodeSettings(
             endpoint=self._responder.endpoint,
             gossip=GossipSettings.preset(PRESET),
-            allocation=replace(AllocationSettings.preset(PRESET), sync_wait_s=0.0, listen_s=0.0),
+            allocation=replace(
+                AllocationSettings.preset(PRESET), sync_wait_s=0.0, listen_s=0.0, guards_service_pools=True
+            ),
         )
         records = (*settled.common, *settled.own(me))
         self._node = Node.restore(me, settings, self._rng, records, time.monotonic(), self._make_gossip)
@@ -109,7 +124,8 @@ class MockMembers:
         return self._gossip
 
     def _add(self, name: str, host: str) -> _Mock:
-        peer = Peer(name, FORMED_MS + len(self._mocks) << 20)
+        # An incarnation starts with its time of creation, which the controller expects after its Node's.
+        peer = Peer(name, round(time.time() + 3600) * 1000 << 20)
         mock = _Mock(peer, Endpoint(host, PORT), Seal(KEYRING, self._rng.randbytes(SESSION_BYTES)))
         self._mocks[name] = self._endpoints[mock.endpoint] = mock
         return mock
@@ -132,6 +148,13 @@ class MockMembers:
         """Returns the profile that a member has published, or empty bytes if none has arrived."""
         member = self._gossip.members.get(name)
         return self._gossip.profiles.of(member.peer) if member else b""
+
+    async def ask(self, name: str, request: Request) -> Response:
+        """Responds to a query as a member's own daemon would. Changes of settings are ignored."""
+        response = self._query(GetFormationStatus() if isinstance(request, Setting) else request)
+        if isinstance(response, FormationStatus):
+            return replace(response, peer=self._mocks[name].peer, endpoint=self._mocks[name].endpoint)
+        return response
 
     # Changes. The real daemons hear of them immediately.
 
@@ -184,6 +207,7 @@ class MockMembers:
 
     async def _run_timers(self) -> None:
         while True:
+            self._replies.clear()
             if self._node.wake_at <= time.monotonic():
                 self._perform(self._node.wake(time.monotonic()))
             await asyncio.sleep(TICK_S)
@@ -198,36 +222,53 @@ class MockMembers:
                 self._send(sender, endpoint, [Ping(number, peer, fingerprint)], Channel.DATAGRAM)
 
     def _receive(self, mock: _Mock, packet: bytes, _source: Endpoint) -> None:
-        """Passes a real daemon's packet to the responder, and sends the replies in the name of `mock`."""
+        """Responds to a real daemon's packet in the name of `mock`."""
         try:
-            header, messages = codec.WIRE.decode_content(mock.seal.open(packet)[0])
+            content, _ = mock.seal.open(packet)
         except PeerError:  # a daemon uses a random key until it has read the Secret
             return
+        if content not in self._replies:
+            self._replies[content] = self._respond(content)
+        for reply in self._replies[content]:
+            self._send(mock, *reply)
+
+    def _respond(self, content: bytes) -> list[_Packet]:
+        """Passes the content of a packet to the responder, and returns the replies to its sender."""
+        header, messages = codec.WIRE.decode_content(content)
         if header.cluster_id == self.cluster_id:
             self._daemons[header.sender] = header.endpoint
-        if isinstance(first := next(iter(messages), None), RemoteRequest) and first.report == GetReport():
-            # All members get this request at once, which is too much for one `Node`.
-            self._send(
-                mock, header.endpoint, [RemoteResponse(first.request, report=self._report)], Channel.DATAGRAM
-            )
-            return
-        messages = tuple(_readdress(message, self._responder.peer) for message in messages)
-        # Only the responder can grant addresses.
-        sender = self._responder if any(isinstance(it, SpaceRequest) for it in messages) else mock
-        packet = codec.plain_packet(codec.encode_content(header, messages))
-        self._perform(self._node.receive(packet, header.endpoint, time.monotonic()), sender, header.endpoint)
+        if isinstance(first := next(iter(messages), None), RemoteRequest):
+            return self._respond_to_query(header, first)
+        readdressed = tuple(_readdress(message, self._responder.peer) for message in messages)
+        if readdressed != messages:
+            content = codec.encode_content(header, readdressed)
+        effects = self._node.receive(codec.plain_packet(content), header.endpoint, time.monotonic())
+        # Only the responder can grant addresses, so it does that in its own name.
+        is_request_for_space = any(isinstance(message, SpaceRequest) for message in messages)
+        replies = self._perform(effects, None if is_request_for_space else header.endpoint)
         for message in messages:
             if isinstance(message, Rumour):
                 self._refute(message)
+        return replies
 
-    @cached_property
-    def _report(self) -> MemberReport:
-        """The responder's first report of its pool usage, which every member repeats."""
-        effects = self._node.request(0, GetReport(), time.monotonic())
+    def _respond_to_query(self, header: Header, query: RemoteRequest) -> list[_Packet]:
+        """Responds to a query that all members get at once, which is too often to ask the responder."""
+        key = codec.encode_content(header, [replace(query, request=0)])
+        if key not in self._replies:
+            effects = self._node.receive(codec.plain_packet(key), header.endpoint, time.monotonic())
+            self._replies[key] = self._perform(effects, header.endpoint)
+        return [
+            reply._replace(messages=[replace(message, request=query.request)])
+            for reply in self._replies[key]
+            for message in reply.messages
+            if isinstance(message, RemoteResponse)
+        ]
+
+    def _query(self, request: Request) -> Response:
+        effects = self._node.request(0, request, time.monotonic())
         self._perform(effects)
-        (report,) = (effect.response for effect in effects if isinstance(effect, Reply))
-        assert isinstance(report, MemberReport)
-        return report
+        (response,) = (effect.response for effect in effects if isinstance(effect, Reply))
+        return response
 
     def _refute(self, rumour: Rumour) -> None:
         """Refutes the suspicion of a running member, which a daemon raises if this process has stalled."""
@@ -239,18 +280,19 @@ class MockMembers:
         packet = codec.plain_packet(self._encode(sender, messages))
         self._perform(self._node.receive(packet, sender.endpoint, time.monotonic()))
 
-    def _perform(
-        self, effects: Iterable[Effect], addressed: _Mock | None = None, asker: Endpoint | None = None
-    ) -> None:
-        """Sends the responder's packets: those for `asker` in the name of `addressed`, and others as is."""
+    def _perform(self, effects: Iterable[Effect], asker: Endpoint | None = None) -> list[_Packet]:
+        """Sends the responder's packets, except for those to `asker`, which it returns."""
+        replies = []
         for send in (effect for effect in effects if isinstance(effect, Send)):
-            messages = codec.WIRE.decode_packet(send.packet)[1]
+            packet = _Packet(send.target, codec.WIRE.decode_packet(send.packet)[1], send.channel)
             mock = self._endpoints.get(send.target)
-            if mock is None:
-                sender = addressed if addressed and send.target == asker else self._responder
-                self._send(sender, send.target, messages, send.channel)
-            elif mock.transport and isinstance(ping := next(iter(messages), None), Ping):
+            if send.target == asker:
+                replies.append(packet)
+            elif mock is None:
+                self._send(self._responder, *packet)
+            elif mock.transport and isinstance(ping := next(iter(packet.messages), None), Ping):
                 self._tell_responder(mock, [Ack(ping.probe, None, ping.fingerprint)])
+        return replies
 
     def _send(self, sender: _Mock, target: Endpoint, messages: Sequence[Message], channel: Channel) -> None:
         content = self._encode(sender, messages)
@@ -285,11 +327,3 @@ def _runs_of(owner: Peer, pool: Pool, number: int, members: int) -> Iterator[Run
     for lap in range(RANGES_PER_MEMBER):
         start = pool.ranges[0].range.start + (lap * members + number) * RANGE_ADDRESSES
         yield Run(start, start + RANGE_ADDRESSES, Token(0, 1), owner, owner)
-
-
-def _remainder(owner: Peer, pools: Sequence[Pool], divided: int) -> Iterator[Owned]:
-    """Yields the ownership of all pools, except for the first `divided` addresses of the first pool."""
-    for pool in pools:
-        (part,) = pool.ranges
-        start = part.range.start + (divided if pool is pools[0] else 0)
-        yield Owned(RingId(pool.network, part.family), Run(start, part.range.stop, Token(0, 1), owner, owner))

@@ -12,7 +12,7 @@ import subprocess
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -46,8 +46,12 @@ def find_programs(environ: Mapping[str, str]) -> dict[str, str]:
 class ApiServer:
     """A context manager that runs etcd and the API server. Call `stop` and `start` to simulate an outage."""
 
-    def __init__(self, folder: Path, environ: Mapping[str, str] = os.environ) -> None:
+    def __init__(
+        self, folder: Path, environ: Mapping[str, str] = os.environ, flags: Sequence[str] = ()
+    ) -> None:
         self._folder = folder
+        self._flags = flags
+        """Extra flags for every start of the API server."""
         self._programs = find_programs(environ)
         self._port, self._etcd_port, self._etcd_peer_port = (free_port() for _ in range(3))
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -115,6 +119,7 @@ class ApiServer:
             "--service-cluster-ip-range=10.96.0.0/16,fd00:96::/112",
             "--disable-admission-plugins=ServiceAccount",  # no controller creates the default accounts
             "--shutdown-watch-termination-grace-period=1s",  # otherwise open watches delay `stop`
+            *self._flags,
             *flags,
         )
         deadline = time.monotonic() + START_S

@@ -171,7 +171,7 @@ def test_a_forgotten_range_is_found() -> None:
 def test_cells_route_every_address_to_its_owner() -> None:
     """A plan of many cells leads each address to its owner, with hardly more routes than ranges."""
     view = Cluster(100).view
-    routes = [route for route in Plan(view) if route.prefix.version == Family.V4]
+    routes = [route for route in Plan(view) if route.prefix.version == 4]
     found = flatten(
         Stretch(span.start, span.stop, node) for prefix, node in routes for span in [range_of(prefix)]
     )

@@ -132,7 +132,8 @@ async def test_changes_list_only_the_members_that_differ(
 
     waiting = asyncio.ensure_future(changes(first["last"]))
     daemon.response = replace(ANSWER, members=(*ANSWER.members, MemberAddresses("b", None, (), ())))
-    joined, entry = await waiting, {"name": "b", "host": None, "owned": [], "lent": []}
+    joined = await waiting
+    entry: dict[str, object] = {"name": "b", "host": None, "owned": [], "lent": []}
     assert (None, [], [entry]) == (joined["view"], joined["removed"], joined["added"])
     assert joined == await changes(first["last"]), "a lost response can be requested again"
 

@@ -178,6 +178,25 @@ def test_the_host_keeps_its_own_routers(node: Node) -> None:
 
 
 @pytest.mark.parametrize(
+    ("mount", "accept_ra"),
+    [("-t tmpfs none /proc/sys/net", "0"), ("--bind -o ro /proc/sys /proc/sys", "1")],
+    ids=["hidden", "read-only"],
+)
+def test_settings_are_opened_in_a_private_procfs(node: Node, mount: str, accept_ra: str) -> None:
+    """ADD looks up no setting in the host's /proc, where that slows with each pod, but obeys `ro` there."""
+    run(node.namespace, "cd /proc/sys/net; echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding")
+    wrapper = node.directory / MAIN_PROGRAM
+    program = node.paths[0] / MAIN_PROGRAM
+    wrapper.write_text(f"#!/bin/sh\nexec unshare --mount sh -ec 'mount {mount}; exec {program}'\n")
+    wrapper.chmod(0o755)
+
+    result = replace(node, paths=(node.directory, *node.paths)).call("ADD", node.pod())
+
+    setting = f"/proc/sys/net/ipv6/conf/{result['interfaces'][0]['name']}/accept_ra"
+    assert run(node.namespace, f"cat {setting}").strip() == accept_ra
+
+
+@pytest.mark.parametrize(
     ("kind", "settings"),
     [
         *product(

@@ -9,7 +9,7 @@ write. The counts come from the API server's audit log, and include rejected wri
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -79,14 +79,15 @@ async def _measure(bench: Bench, count: int, directory: Path, lab: Lab) -> dict[
                     await asyncio.sleep(0.2)
             clients.note_revision()
 
-        most: dict[str, int] = {}
-        for text, operation in {
+        operations: dict[str, Callable[[], Awaitable[None]]] = {
             "All daemons start on new nodes": clients.restart_all,
             "A range is added to a Service pool": partial(set_ranges, RANGES),
             "A range is removed from a Service pool": partial(set_ranges, RANGES[:1]),
             "Rolling update": clients.restart_all,
             "Idle": partial(asyncio.sleep, 0),
-        }.items():
+        }
+        most: dict[str, int] = {}
+        for text, operation in operations.items():
             await operation()
             await asyncio.sleep(bench.scaled(SETTLE_S))
             writes = cluster.take_writes()

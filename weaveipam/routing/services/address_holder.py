@@ -135,6 +135,8 @@ class AddressHolder:
             self._replace_known(present)
         if before != (self.interfaces.links, self._dummies):
             self._start_over()
+            if not reads_addresses:  # no notification has announced the addresses of a new link
+                return self.read_profile(now)
         local = frozenset(self.local)
         return NodeProfile(
             tuple(self.interfaces.links.values()),

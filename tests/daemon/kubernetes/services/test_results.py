@@ -147,7 +147,7 @@ def change_holdings(world: World, rng: Random) -> None:
 def change_node(world: World, rng: Random) -> None:
     """Changes anything else in a node's profile, or makes the node healthy again."""
     name = rng.choice([*world.states])
-    plain, other = plain_profile(name), (ip_address(host_of(rng.choice(NAMES))),)
+    plain = plain_profile(name)
     node, (link,) = world.profiles.get(name, plain), plain.links
     second = Link(
         "eth1", (ip_interface(rng.choice([f"10.1.0.{name[1:]}/24", "fd00::1/64", "10.0.0.201/32"])),), "mac"
@@ -161,9 +161,6 @@ def change_node(world: World, rng: Random) -> None:
         {"terms": None},
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
         *({flag: False} for flag in ("is_running", "is_ready")),
-        {"probe_results": ProbeResults(silent=other, silences=rng.randrange(3))},
-        {"probe_results": ProbeResults(quiet=other)},
-        {"probe_results": ProbeResults(deaf=other)},
         {"probe_results": ProbeResults(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
         {"probe_results": ProbeResults(isolated=("eth0",))},
     ]
@@ -171,6 +168,22 @@ def change_node(world: World, rng: Random) -> None:
     world.profiles[name] = (
         plain._replace(terms=node.terms or {}) if is_cured else node._replace(**rng.choice(changes))
     )
+
+
+def change_probes(world: World, rng: Random) -> None:
+    """Changes which nodes a watcher finds unresponsive, or who responds for the addresses that it holds."""
+    name = rng.choice([*world.profiles][:2])
+    node = world.profiles[name]
+    quiet, silent, deaf = (
+        tuple(ip_address(host_of(other)) for other in NAMES if rng.random() < share)
+        for share in (0.3, 0.1, 0.3)
+    )
+    changes: list[dict[str, Any]] = [
+        {"probe_results": ProbeResults(silent, quiet, rng.randrange(3), deaf)},
+        {"probe_results": node.probe_results._replace(silent=node.probe_results.quiet)},
+        {"conflicts": {ip_address(address): f"mac {rng.choice(NAMES)}" for address in node.terms or ()}},
+    ]
+    world.profiles[name] = node._replace(**rng.choice(changes))
 
 
 def change_member(world: World, rng: Random) -> None:
@@ -202,9 +215,9 @@ def change_daemon(world: World, rng: Random) -> None:
 def random_changes(world: World, seed: int, count: int) -> Iterator[int]:
     """Makes one or a few changes at a time, and yields the number of each round."""
     rng = Random(seed)
-    kinds = [change_service, change_holdings, change_node, change_member, change_daemon]
+    kinds = [change_service, change_holdings, change_node, change_probes, change_member, change_daemon]
     for number in range(count):
-        for change in rng.choices(kinds, [4, 4, 5, 3, 1], k=rng.choice([1, 1, 1, 3])):
+        for change in rng.choices(kinds, [4, 4, 5, 3, 3, 1], k=rng.choice([1, 1, 1, 3])):
             change(world, rng)
         world.now += 0.25
         if rng.random() < 0.95:

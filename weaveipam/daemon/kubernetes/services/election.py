@@ -30,7 +30,7 @@ from typing import Literal, NamedTuple, TypeVar
 from weaveipam.client import responses
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule, Segment
-from weaveipam.daemon.kubernetes.services.layout import Layout, layout_of
+from weaveipam.daemon.kubernetes.services.layout import Layout, layouts_of
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
@@ -127,19 +127,24 @@ class NodeElection:
 
     `choose` elects for one address. `update_holdings`, `changes_since` and `nodes_behind` show which choices
     a change can affect, so they must cover everything that `choose` reads.
+
+    `layouts` is the result of `layouts_of` for the view's profiles, if the caller already has it.
     """
 
-    def __init__(self, me: str, cluster: ClusterView, rules: PoolRules) -> None:
+    def __init__(
+        self, me: str, cluster: ClusterView, rules: PoolRules, layouts: Mapping[str, Layout] | None = None
+    ) -> None:
         self._me = me
         self._profiles = profiles = dict(cluster.profiles)
         self._rules = rules
         self._cluster = cluster = cluster._replace(profiles=profiles)
         self.presence = Presence(me, cluster)
-        self._layouts = {name: layout_of(node.links) for name, node in profiles.items()}
+        self._layouts = layouts or layouts_of(profiles, {})
         self._candidates = Candidates(cluster, self.presence, self._layouts)
         self._unknown = _UnknownNodes(me, cluster)
         self._owners = _owners(me, cluster, self._layouts)
-        gateways = [*cluster.gateways, *(gateway for node in profiles.values() for gateway in node.gateways)]
+        texts = dict.fromkeys(text for layout in self._layouts.values() for text in layout.gateways)
+        gateways = [*cluster.gateways, *map(_parse_address, texts)]
         self._roles = {
             **dict.fromkeys(gateways, "the gateway of a node"),
             **dict.fromkeys(cluster.servers, "an address of the API server"),

@@ -19,18 +19,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
 from ipaddress import ip_address
 from typing import NamedTuple
 
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
-from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile, decode_profile, encode_profile
+from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
-from weaveipam.daemon.kubernetes.services.layout import canonical
+from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.members import Members
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
@@ -143,6 +142,7 @@ class ElectionState:
         """When the response started to differ from the one in `_reported`. Otherwise infinite."""
         self._view: _View | None = None
         """The view that `results.election` is based on."""
+        self._layouts: Mapping[str, Layout] = {}
         self._rules: tuple[object, PoolRules] = None, PoolRules()
         """The pools and announcers of the latest step, and their rules."""
         self._own: NodeProfile | None = None
@@ -251,7 +251,7 @@ class ElectionState:
             self._term_inputs = None
         if is_same and all(self.results.update_holdings(name, self._profile_of(name)) for name in changed):
             return
-        self.results.update_view(NodeElection(self._name, self._cluster_of(view), view.rules))
+        self.results.update_view(self._build_election(view))
         if view.has_services and not view.is_discovering:
             hosts = {name: host for name, host in view.hosts.items() if self._members.contents[name]}
             self.hosts = self.hosts if hosts == self.hosts else hosts
@@ -259,23 +259,22 @@ class ElectionState:
     def _profile_of(self, name: str) -> NodeProfile | None:
         return self._own if self._own and name == self._name else self._members.profiles.get(name)
 
-    def _cluster_of(self, view: _View) -> ClusterView:
+    def _build_election(self, view: _View) -> NodeElection:
         profiles = {name: profile for name, profile in self._members.profiles.items() if profile}
         if self._own is not None:
             profiles[self._name] = self._own
         hosts = {name: address for name, host in view.hosts.items() if (address := canonical(host))}
-        live, unknown_hosts = view.live, {}
+        self._layouts = layouts_of(profiles, self._layouts)
+        live, unknown = view.live, {}
         if view.is_discovering:
             # Nodes without a profile count as alive and ready, because this daemon would otherwise take their
             # addresses.
-            unknown_hosts = {
-                name: host
-                for name, host in {**self.hosts, **view.hosts}.items()
-                if name not in profiles and name != self._name
-            }
+            for name, host in {**self.hosts, **view.hosts}.items():
+                if name not in profiles and name != self._name:
+                    unknown[name] = DaemonPod([address] if (address := canonical(host)) else [])
             live |= self.hosts.keys() - view.hosts.keys()
-        return ClusterView(
-            nodes=_nodes_of(profiles, hosts, unknown_hosts),
+        cluster = ClusterView(
+            nodes=unknown | _nodes_of(profiles, self._layouts, hosts),
             live=live,
             profiles=profiles,
             hosts=hosts,
@@ -284,6 +283,7 @@ class ElectionState:
             gateways=view.gateways,
             abandoned=view.abandoned,
         )
+        return NodeElection(self._name, cluster, view.rules, self._layouts)
 
     def _update_own(self, own: NodeProfile | None, rules: PoolRules, inputs: Inputs) -> bytes:
         """Completes this node's profile, and returns its encoded form."""
@@ -355,21 +355,16 @@ def _interim_profile(published: bytes, *, is_ready: bool) -> bytes:
 
 
 def _nodes_of(
-    profiles: Mapping[str, NodeProfile], hosts: Mapping[str, str], unknown_hosts: Mapping[str, str]
+    profiles: Mapping[str, NodeProfile], layouts: Mapping[str, Layout], hosts: Mapping[str, str]
 ) -> dict[str, DaemonPod]:
     """
-    Returns each node's daemon pod as gossip describes it, by node name.
+    Returns the daemon pod of each node with a profile, as gossip describes it, by node name.
 
     A pod's addresses are those of the interface that has the daemon's advertised address.
     """
-    nodes = {name: DaemonPod(_pod_addresses((), canonical(host))) for name, host in unknown_hosts.items()}
+    nodes = {}
     for name, profile in profiles.items():
-        addresses = _pod_addresses(profile.links, hosts.get(name))
+        host = hosts.get(name)
+        addresses = layouts[name].addresses.get(host, [host]) if host else []
         nodes[name] = DaemonPod(addresses, profile.is_ready, profile.is_excluded)
     return nodes
-
-
-@lru_cache(maxsize=1 << 13)
-def _pod_addresses(links: tuple[Link, ...], host: str | None) -> Sequence[str]:
-    by_link = ([str(own.ip) for own in link.addresses] for link in links)
-    return next((addresses for addresses in by_link if host in addresses), [host] if host else [])

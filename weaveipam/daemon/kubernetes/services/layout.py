@@ -1,41 +1,70 @@
 """
-Derives a node's addresses and networks from its links, and caches them. This module performs no I/O.
+Derives each node's addresses and networks from its profile. This module performs no I/O.
 
-The election examines all nodes whenever one joins or fails, and `ipaddress` would take most of that time.
+The election examines all nodes whenever one joins or fails. `ipaddress` would take most of that time, so a
+node's layout is kept for as long as its links and gateways stay the same.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import NamedTuple
+from zlib import crc32
 
-from weaveipam.core.protocol.node_profile import Address, Link, Network
+from weaveipam.core.protocol.node_profile import Address, Link, Network, NodeProfile
+
+
+class CircleEntry(NamedTuple):
+    """A node's link in the circle of its segment (see `watchers`). The circle is ordered by `position`."""
+
+    position: int
+    node: str
+    link: Link
+    address: Address
 
 
 class Layout(NamedTuple):
-    """The addresses and networks of one node."""
+    """The addresses and networks of one node. Strings are in canonical form."""
 
-    addresses: list[str]
-    """The addresses of all links, in canonical form."""
+    source: object
+    """The part of the profile that this was derived from."""
+    gateways: list[str]
+    addresses: dict[str, list[str]]
+    """The node's addresses, each with all addresses of the first link that has it."""
     networks: list[tuple[Network, Link]]
     """Each network in which a link can announce addresses."""
-    probed: list[tuple[Network, Link, Address]]
-    """Each link that can be probed, with the network that identifies its segment and its address there."""
+    probed: list[tuple[Network, CircleEntry]]
+    """Each link that can be probed, with the network that identifies its segment."""
 
 
-@lru_cache(maxsize=1 << 13)
-def layout_of(links: tuple[Link, ...]) -> Layout:
-    """Returns the layout of a node with these links. Do not modify it."""
-    layout = Layout([], [], [])
-    for link in links:
-        layout.addresses.extend(str(own.ip) for own in link.addresses)
+def layouts_of(profiles: Mapping[str, NodeProfile], earlier: Mapping[str, Layout]) -> dict[str, Layout]:
+    """Returns the layout of each node, by name. The `earlier` ones are reused if they still apply."""
+    layouts = {}
+    for name, node in profiles.items():
+        layout = earlier.get(name)
+        if layout is None or layout.source != (node.links, node.gateways):
+            layout = _derive(name, node)
+        layouts[name] = layout
+    return layouts
+
+
+def _derive(name: str, node: NodeProfile) -> Layout:
+    layout = Layout((node.links, node.gateways), [*map(str, node.gateways)], {}, [], [])
+    for link in node.links:
+        texts = [str(own.ip) for own in link.addresses]
+        for text in texts:
+            layout.addresses.setdefault(text, texts)
         if link.state != "unused":
             layout.networks.extend((_intern(network), link) for network in link.networks)
         inside = [own for own in link.addresses if own.network.prefixlen < own.max_prefixlen]
         if inside and link.hardware and link.state in {"up", "recovering"}:
             own = min(inside, key=lambda own: (own.version, int(own.ip)))
-            layout.probed.append((_intern(own.network), link, own.ip))
+            # Order by hash, because nodes with similar names often share a rack, and so a power supply.
+            layout.probed.append(
+                (_intern(own.network), CircleEntry(crc32(name.encode()), name, link, own.ip))
+            )
     return layout
 
 

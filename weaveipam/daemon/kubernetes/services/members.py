@@ -60,8 +60,9 @@ class Members:
         for view in changed:
             self.contents[view.peer.name] = view.profile
             before, profile = self.profiles.get(view.peer.name), decode_profile(view.profile)
-            if before and profile and before.links == profile.links:
-                profile = profile._replace(links=before.links)  # `layout_of` finds the same object faster
+            if before and profile and (before.links, before.gateways) == (profile.links, profile.gateways):
+                # Keep the same objects, which `layouts_of` compares much faster than equal ones.
+                profile = profile._replace(links=before.links, gateways=before.gateways)
             self.profiles[view.peer.name] = profile
         for view in views:
             if view.is_self:

@@ -17,11 +17,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from operator import itemgetter
 from typing import NamedTuple
-from zlib import crc32
 
 from weaveipam.client import responses
-from weaveipam.core.protocol.node_profile import Address, Link, Network
-from weaveipam.daemon.kubernetes.services.layout import Layout
+from weaveipam.core.protocol.node_profile import Network
+from weaveipam.daemon.kubernetes.services.layout import CircleEntry, Layout
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 
 WATCHERS = 2
@@ -52,15 +51,6 @@ class WatchedLink(NamedTuple):
         }
 
 
-class _CircleEntry(NamedTuple):
-    """A node's link in the circle of its segment. The circle is ordered by `position`."""
-
-    position: int
-    node: str
-    link: Link
-    address: Address
-
-
 class Circles:
     """
     The circles of all segments that the node `me` shares with other nodes.
@@ -72,15 +62,12 @@ class Circles:
     def __init__(
         self, me: str, cluster: ClusterView, presence: Presence, layouts: Mapping[str, Layout]
     ) -> None:
-        circles: dict[Network, list[_CircleEntry]] = {}
+        circles: dict[Network, list[CircleEntry]] = {}
         for name, layout in layouts.items():
             if name in cluster.abandoned:
                 continue
-            for network, link, address in layout.probed:
-                # Order by hash, because nodes with similar names often share a rack, and so a power supply.
-                circles.setdefault(network, []).append(
-                    _CircleEntry(crc32(name.encode()), name, link, address)
-                )
+            for network, entry in layout.probed:
+                circles.setdefault(network, []).append(entry)
         self._circles = [
             _Circle(me, network, sorted(entries, key=itemgetter(0, 1)), cluster.live, presence)
             for network, entries in circles.items()
@@ -114,7 +101,7 @@ class _Circle:
         self,
         me: str,
         network: Network,
-        entries: Sequence[_CircleEntry],
+        entries: Sequence[CircleEntry],
         live: Collection[str],
         presence: Presence,
     ) -> None:

@@ -61,8 +61,8 @@ def test_a_restart(made: Cluster, content: bytes | None) -> None:
     assert {content or b"m"} == seen(made, "a")
 
 
-def test_only_changed_profiles_are_listed(made: Cluster) -> None:
-    """A member list with `after` has only the members with a new profile, unless a member has changed."""
+def test_only_changed_members_are_listed(made: Cluster) -> None:
+    """A member list with `after` has only the members that have changed."""
     first = made.answer("a", GetMembers())
     assert () == made.answer("a", GetMembers(first.revision)).members
 
@@ -73,5 +73,5 @@ def test_only_changed_profiles_are_listed(made: Cluster) -> None:
 
     made.crash("c")
     made.run(30)
-    complete = made.answer("a", GetMembers(changes.revision))
-    assert (False, len(NAMES)) == (complete.is_partial, len(complete.members))
+    changes = made.answer("a", GetMembers(changes.revision))
+    assert (True, ["c"]) == (changes.is_partial, [view.peer.name for view in changes.members])

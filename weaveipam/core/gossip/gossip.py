@@ -180,6 +180,7 @@ class Gossip:
             effects += self._send_burst(now)
             for name in self.members.forget(now - self._settings.remember_s):
                 self._corrected_at.pop(name, None)
+                self.profiles.members_changed()
         if self._push.wake_at <= now:
             effects += self._push.burst(self.members.alive(), now)
         return effects
@@ -440,7 +441,7 @@ class Gossip:
                 self._confirm(rumour, now)
             return []
         was_intact = self.member_digest.note(change)
-        self.profiles.members_changed()
+        self.profiles.members_changed(rumour.peer.name)
         me = self.members.me.peer
         if not was_intact and change.after.peer.name != me.name:
             self._drop(change.after)  # the entry was corrupted in memory, and must not be spread

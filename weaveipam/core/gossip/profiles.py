@@ -17,6 +17,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from hashlib import blake2b
+from itertools import islice
 from random import Random
 from typing import NamedTuple, assert_never
 from zlib import crc32
@@ -71,8 +72,8 @@ class Profiles:
         """The cached fingerprint of each part, or None if the table has changed since they were computed."""
         self.revision = 0
         """A counter that changes whenever a profile or the state of a member changes."""
-        self._stored: deque[str] = deque(maxlen=1024)
-        """The member whose profile each of the latest revisions stored, since the members last changed."""
+        self._changed: deque[str | None] = deque(maxlen=256)
+        """The member that each of the latest revisions has changed, or None if that is not known."""
         self._quota_reset_at = -math.inf
         """When the counters for `PUSHES_MAX` and `RESPONSE_BYTES_MAX` are reset next."""
         self._pushes = self._response_bytes = 0
@@ -82,16 +83,23 @@ class Profiles:
         entry = self._entries.get(peer.name)
         return entry.profile.content if entry is not None and entry.profile.peer == peer else b""
 
-    def members_changed(self) -> None:
-        """Invalidates the fingerprints. Call it when a member has joined, gone, or changed its identity."""
+    def members_changed(self, name: str | None = None) -> None:
+        """
+        Invalidates the fingerprints. Call it when a member has joined, gone, or changed its identity.
+
+        `name` is the member that has changed, or None if members were deleted from the table.
+        """
         self._part_fingerprints = None
         self.revision += 1
-        self._stored.clear()
+        self._changed.append(name)
 
     def changed_since(self, revision: int) -> set[str] | None:
-        """Returns the members with a new profile since a `revision`, or None if more may have changed."""
+        """Returns the members whose profile or entry has changed since a `revision`, or None if unknown."""
         count = self.revision - revision
-        return {self._stored[-1 - age] for age in range(count)} if 0 <= count <= len(self._stored) else None
+        if not 0 <= count <= len(self._changed):
+            return None
+        names = [*islice(reversed(self._changed), count)]
+        return None if None in names else set(filter(None, names))
 
     def publish(self, content: bytes) -> list[SendMessage]:
         """Replaces this daemon's profile, and returns the messages that announce the change."""
@@ -168,7 +176,7 @@ class Profiles:
         self._entries[name] = _Entry(profile, crc32(name.encode()) % PARTS, fingerprint)
         self._part_fingerprints = None
         self.revision += 1
-        self._stored.append(name)
+        self._changed.append(name)
 
     def _present_entries(self) -> list[_Entry]:
         """Returns the entries of live or suspect members, and deletes those of unknown identities."""

@@ -470,7 +470,7 @@ class Queries:
 
     def _members(self, query: GetMembers, now: float) -> MemberList:
         table, profiles = self._gossip.members, self._gossip.profiles
-        roster = table.me, table.moves, self._local.trust.revision
+        roster = table.me, self._local.trust.revision
         names = profiles.changed_since(query.after[0]) if query.after and query.after[1] == roster else None
         sizes = self._local.rings.sizes() if names is None else {}
         listed = (table.me, *table.all()) if names is None else filter(None, map(table.get, names))

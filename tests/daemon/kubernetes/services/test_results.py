@@ -87,8 +87,7 @@ class Daemon:
     def __init__(self, world: World) -> None:
         self.state = ElectionState(ME, dict(world.hosts), 0)
         self._world = world
-        self._roster: object = None
-        self._contents: dict[str, bytes] = {}
+        self._seen: dict[str, object] = {}
 
     def step(self) -> bytes | None:
         """Runs a step, and returns the profile to publish."""
@@ -98,14 +97,16 @@ class Daemon:
         changes = {
             name: world.services.get(name) for name in names if world.services.get(name) != known.get(name)
         }
-        roster, contents = (
-            (dict(world.states), dict(world.hosts)),
-            {view.peer.name: view.profile for view in members.members},
-        )
-        if roster == self._roster:
-            views = (view for view in members.members if view.profile != self._contents[view.peer.name])
+        seen: dict[str, object] = {
+            view.peer.name: (world.states[view.peer.name], view.endpoint, view.profile)
+            for view in members.members
+        }
+        if self._seen:
+            views = (
+                view for view in members.members if seen[view.peer.name] != self._seen.get(view.peer.name)
+            )
             members = MemberList(tuple(views), is_partial=True)
-        self._roster, self._contents = roster, contents
+        self._seen = seen
         return self.state.step(inputs._replace(services=changes, members=members), world.now).profile
 
 

@@ -33,7 +33,7 @@ class GetMembers:
     """Lists the members that this daemon knows."""
 
     after: tuple[int, object] | None = None
-    """The `revision` of an earlier response. If only profiles have changed since, the response is partial."""
+    """The `revision` of an earlier response. If the changes since then are known, the response is partial."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ class MemberList:
     revision: tuple[int, object] | None = None
     """An opaque value for `GetMembers.after`."""
     is_partial: bool = False
-    """Whether `members` has only those whose profile has changed. Their `owned` is then 0."""
+    """Whether `members` has only those whose entry or profile has changed. Their `owned` is 0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from weaveipam.core.protocol.node_profile import NodeProfile, decode_profile
-from weaveipam.core.protocol.requests.status import MemberList
+from weaveipam.core.protocol.requests.status import MemberList, MemberView
 from weaveipam.core.protocol.values import MemberState
 
 SUSPECT_S = 3.0
@@ -29,8 +29,6 @@ class Members:
         self.contents: dict[str, bytes] = {}
         """The encoded profile of each member, which is empty if the member has none."""
         self.profiles: dict[str, NodeProfile | None] = {}
-        self.published: bytes | None = None
-        """This daemon's encoded profile, or None if this daemon is not a member."""
         self.live: frozenset[str] = frozenset()
         """The members that can announce addresses: those alive, or suspected only briefly."""
         self.abandoned: frozenset[str] = frozenset()
@@ -43,6 +41,7 @@ class Members:
         """
         self.due_at = math.inf
         """When `live` or `abandoned` may change even if gossip reports nothing."""
+        self._me = ""
         self._suspects: dict[str, float] = {}
         """When each suspected member stops being live."""
         self._dead: dict[str, float] = {}
@@ -50,30 +49,53 @@ class Members:
 
     def update(self, listing: MemberList, now: float) -> list[str]:
         """Applies a response to `GetMembers` and the timeouts. Returns the members whose profile differs."""
-        views = [view for view in listing.members if not view.removed and view.state is not MemberState.LEFT]
-        changed = [view for view in views if view.profile != self.contents.get(view.peer.name)]
-        if not listing.is_partial:
-            self.hosts = {view.peer.name: view.endpoint.host for view in views}
+        views = {
+            view.peer.name: view
+            for view in listing.members
+            if not view.removed and view.state is not MemberState.LEFT
+        }
+        listed = {view.peer.name for view in listing.members} if listing.is_partial else {*self.hosts, *views}
+        hosts = {name: view.endpoint.host for name, view in views.items()}
+        has_changed = any(self.hosts.get(name) != hosts.get(name) for name in listed)
+        if has_changed:
+            kept = ((name, host) for name, host in self.hosts.items() if name not in listed)
+            self.hosts = dict(sorted((*kept, *hosts.items())))
             self.contents = {name: self.contents.get(name, b"") for name in self.hosts}
             self.profiles = {name: self.profiles.get(name) for name in self.hosts}
-            self._suspects, self._dead, self.published = {}, {}, None
-        for view in changed:
-            self.contents[view.peer.name] = view.profile
-            before, profile = self.profiles.get(view.peer.name), decode_profile(view.profile)
-            if before and profile and (before.links, before.gateways) == (profile.links, profile.gateways):
-                # Keep the same objects, which `layouts_of` compares much faster than equal ones.
-                profile = profile._replace(links=before.links, gateways=before.gateways)
-            self.profiles[view.peer.name] = profile
-        for view in views:
-            if view.is_self:
-                self.published = view.profile
-            if view.state is MemberState.SUSPECT:
-                self._suspects.setdefault(view.peer.name, now + SUSPECT_S - view.seconds_in_state)
-            elif view.state is MemberState.DEAD:
-                self._dead.setdefault(view.peer.name, now + ABANDON_S - view.seconds_in_state)
-        if not listing.is_partial or now >= self.due_at:
+        for name in listed:
+            has_changed |= self._note_state(name, views.get(name), now)
+        if has_changed or now >= self.due_at:
             self._apply_timeouts(now)
-        return [view.peer.name for view in changed]
+        self._me = next((name for name, view in views.items() if view.is_self), self._me)
+        changed = [name for name, view in views.items() if view.profile != self.contents[name]]
+        for name in changed:
+            self._note_profile(name, views[name].profile)
+        return changed
+
+    @property
+    def published(self) -> bytes | None:
+        """This daemon's encoded profile, or None if this daemon is not a member."""
+        return self.contents.get(self._me)
+
+    def _note_state(self, name: str, view: MemberView | None, now: float) -> bool:
+        """Records when a member's timeout expires. Returns whether the member has or had a timeout."""
+        had_timeout = name in self._suspects or name in self._dead
+        self._suspects.pop(name, None)
+        self._dead.pop(name, None)
+        if view is None or view.state is MemberState.ALIVE:
+            return had_timeout
+        if view.state is MemberState.SUSPECT:
+            self._suspects[name] = now + SUSPECT_S - view.seconds_in_state
+        else:
+            self._dead[name] = now + ABANDON_S - view.seconds_in_state
+        return True
+
+    def _note_profile(self, name: str, content: bytes) -> None:
+        before, profile = self.profiles[name], decode_profile(content)
+        if before and profile and (before.links, before.gateways) == (profile.links, profile.gateways):
+            # Keep the same objects, which `layouts_of` compares much faster than equal ones.
+            profile = profile._replace(links=before.links, gateways=before.gateways)
+        self.contents[name], self.profiles[name] = content, profile
 
     def _apply_timeouts(self, now: float) -> None:
         expired = (name for name, at in self._suspects.items() if now >= at)

@@ -38,7 +38,7 @@ SETTLE_S = 30
 """Seconds for which writes are still counted after each operation. It is also the idle time."""
 WRITES_MAX = 20
 """The most writes to one object during an operation, whatever the number of nodes."""
-RANGES = (SERVICE_RANGE, "198.18.160.0/24")
+RANGES = (SERVICE_RANGE, "198.18.200.0/24")
 """The range of the Service pool, and the range that is added and then removed."""
 
 

@@ -59,7 +59,8 @@ from weaveipam.kube.watch import follow
 SEGMENT = IPv4Network("198.18.0.0/16")
 MOCK_HOSTS = IPv4Network("198.18.32.0/19")
 """The addresses of the mock members, all of which one network namespace responds for."""
-SERVICE_POOL, SERVICE_RANGE = "lan", "198.18.128.0/20"
+SERVICE_POOL, SERVICE_RANGE = "lan", "198.18.128.0/18"
+"""Five members share the pool at first. The leader's part suffices, because mock members grant nothing."""
 MOCK_HOST, LEADER, WORKER = "mocks", "real-leader", "real-worker"
 """The host of the mock members and the API server, and the names of the two real nodes."""
 ADDRESSES = {MOCK_HOST: SEGMENT[1], LEADER: SEGMENT[2], WORKER: SEGMENT[3]}

@@ -145,6 +145,7 @@ release: $(if $(IMAGE),$(VENV)/compiler $(VENV)/installed) ## build a release in
 generate: $(VENV)/installed ## regenerate openapi.json and the generated files in deploy/ and docs/
 	@$(BIN)/python tools/pool_settings.py
 	$(BIN)/python -m tools.cli_reference
+	$(BIN)/python -m tools.findings_reference
 	$(BIN)/python -m tools.release.version
 	$(BIN)/python tools/chart_manifests.py
 	exec $(BIN)/python -m tools.openapi

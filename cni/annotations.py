@@ -164,7 +164,7 @@ class Choice:
         if not texts or error.code is Code.TRY_LATER:
             return error
         remedy = "" if error.details in CONFIGURATION_REMEDIES else error.details
-        return CniError(error.code, f"{' and '.join(texts)}: {error.message}", remedy)
+        return CniError(error.code, f"{' and '.join(texts)}: {error.message}", remedy, error.findings)
 
 
 NO_CHOICE = Choice()

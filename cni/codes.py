@@ -26,6 +26,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import IntEnum
 
+from weaveipam.core.protocol.findings import Reference
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.errors import WeaveipamError
 
@@ -51,13 +52,17 @@ class Code(IntEnum):
 class CniError(WeaveipamError):
     """A failed CNI call. The code indicates whether the runtime, the operator or the cluster can fix it."""
 
-    def __init__(self, code: Code, message: str, details: str = "") -> None:
+    def __init__(
+        self, code: Code, message: str, details: str = "", findings: tuple[Reference, ...] = ()
+    ) -> None:
         super().__init__(message)
         self.code = code
         self.message = message
         """A description of the problem."""
         self.details = details
         """Advice for the operator. It may be empty."""
+        self.findings = findings
+        """The findings that would explain the error."""
 
 
 # The code and the advice for each refusal. The advice is empty if the daemon's message already contains some.
@@ -97,4 +102,4 @@ def error_for_refusal(refusal: Refusal, *, is_static: bool = False) -> CniError:
     """
     reason = Reason.INVALID if is_static and refusal.reason is Reason.NOT_FOUND else refusal.reason
     code, details = _REFUSALS[reason]
-    return CniError(code, refusal.detail, details)
+    return CniError(code, refusal.detail, details, refusal.findings)

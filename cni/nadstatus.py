@@ -17,6 +17,7 @@ from cni.add_request import AddRequest
 from cni.codes import CniError, Code
 from cni.nad import summarize_ipam
 from ring.address import Family, Range, format_range, subtract, union
+from weaveipam.core.protocol.findings import OBJECT_UNSERVED, Reference
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import WeaveipamError
@@ -69,22 +70,23 @@ class NadStatus:
             namespace: The namespace of the pod.
             pools: All pools of the request's network.
         """
-        message, details = error.message, error.details
+        message, details, findings = error.message, error.details, error.findings
         uncovered = _find_uncovered(request, pools)
         if uncovered:
             network = (
                 "" if request.address_space == DEFAULT_NETWORK else f" of network {request.address_space}"
             )
             missing = f"no pool{network} contains {listed([format_range(*part) for part in uncovered])}"
-            message = missing
+            message, findings = missing, ()
             if error.code is Code.EXHAUSTED:
                 message = f"the range has no free address, and {missing}"
         published = await self._read()
         if problem := _find_problem(published, request, namespace):
             details = f"NetworkAttachmentDefinition {problem.nad}: {problem.reason}: {problem.message}"
+            findings += (Reference(OBJECT_UNSERVED, f"NetworkAttachmentDefinition {problem.nad}"),)
         elif uncovered:
             details = _advise(published, request)
-        return CniError(error.code, message, details)
+        return CniError(error.code, message, details, findings)
 
     async def _read(self) -> NadProblems | _Missing:
         """Returns the cached state. Concurrent calls share one request, and failures are cached too."""

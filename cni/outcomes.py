@@ -27,7 +27,9 @@ def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> 
         return
     reason = "not-ready" if error.code is Code.TRY_LATER else error.code.name.lower().replace("_", "-")
     sentences = (error.message.rstrip("."), error.details[:1].upper() + error.details[1:])
-    refusals.note_rejection(Rejection(client, target, reason, ". ".join(filter(None, sentences))))
+    refusals.note_rejection(
+        Rejection(client, target, reason, ". ".join(filter(None, sentences)), error.findings)
+    )
 
 
 def _identify(call: Call) -> tuple[str, str]:

@@ -129,19 +129,24 @@ def reference() -> Iterator[str]:
         yield from command_section(context, global_options)
 
 
-def main(page: Path, *, check: bool) -> str | None:
-    """Regenerates everything after `MARKER`, or only checks it. Returns an error message, or None."""
+def regenerate(page: Path, marker: str, blocks: Iterable[str], *, check: bool) -> str | None:
+    """Replaces everything after `marker` with `blocks`, or only checks it. Returns an error, or None."""
     current = page.read_text()
-    handwritten, marker, _ = current.partition(MARKER)
-    if not marker:
-        return f"{page} has no place for the generated reference. Add this line: {MARKER.strip()}"
-    generated = handwritten + marker + "".join(f"\n{block}\n" for block in reference())
+    handwritten, found, _ = current.partition(marker)
+    if not found:
+        return f"{page} has no place for the generated reference. Add this line: {marker.strip()}"
+    generated = handwritten + marker + "".join(f"\n{block}\n" for block in blocks)
     if generated == current:
         return None
     if check:
         return f"{page} is out of date. Run `make generate`"
     page.write_text(generated)
     return None
+
+
+def main(page: Path, *, check: bool) -> str | None:
+    """Regenerates the command reference, or only checks it. Returns an error message, or None."""
+    return regenerate(page, MARKER, reference(), check=check)
 
 
 if __name__ == "__main__":

@@ -179,7 +179,11 @@ spec:
         - alert: WeaveipamNetworkProblem
           # One alert for each kind, because a firewall or an MTU is usually wrong on all nodes.
           # The finding must persist on a node, because a rolling restart causes brief ones on each in turn.
-          expr: count by (job, kind) (weaveipam_network_findings and weaveipam_network_findings offset 5m)
+          expr: >-
+            count by (job, kind) (
+            weaveipam_network_findings and weaveipam_network_findings offset 5m
+            unless ignoring (area, severity) weaveipam_findings{area=~"data|netbox"}
+            )
           for: 5m
           labels:
             severity: warning
@@ -187,6 +191,25 @@ spec:
             summary: "{{ $value }} nodes report the network problem {{ $labels.kind }}."
             description: Run `weaveipam check --all` to see the affected nodes and the fix.
             runbook: docs/monitoring.md#weaveipamnetworkproblem
+
+        - alert: WeaveipamDataMayBeLost
+          expr: weaveipam_findings{area="data"}
+          labels:
+            severity: critical
+          annotations:
+            summary: Allocations may be lost on {{ $labels.instance }} ({{ $labels.kind }}).
+            description: Run `weaveipam check --all` to see what to restore, before addresses are reused.
+            runbook: docs/monitoring.md#weaveipamdatamaybelost
+
+        - alert: WeaveipamNetBoxProblem
+          expr: max by (job, kind) (weaveipam_findings{area="netbox"})
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: The NetBox integration reports the problem {{ $labels.kind }}.
+            description: Run `weaveipam check --all` to see the affected addresses and the fix.
+            runbook: docs/monitoring.md#weaveipamnetboxproblem
 
         - alert: WeaveipamKubernetesProblem
           # Two daemons report for the whole cluster. An outage is left to WeaveipamServiceNotAnnounced if

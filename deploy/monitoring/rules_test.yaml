@@ -360,3 +360,35 @@ tests:
               summary: The cluster has no quorum, so pools cannot be changed and new nodes cannot join.
               description: Run `weaveipam check` to see which electors are unreachable.
               runbook: docs/monitoring.md#weaveipamquorumlost
+
+  - name: Lost data and NetBox have their own alerts, and are no network problems
+    interval: 1m
+    input_series:
+      - series: weaveipam_network_findings{job="w",instance="a",kind="store-damaged"}
+        values: 1x30
+      - series: weaveipam_findings{job="w",instance="a",kind="store-damaged",area="data",severity="critical"}
+        values: 1x30
+      - series: weaveipam_network_findings{job="w",instance="a",kind="netbox-low"}
+        values: 1x30
+      - series: weaveipam_findings{job="w",instance="a",kind="netbox-low",area="netbox",severity="warning"}
+        values: 1x30
+    alert_rule_test:
+      - alertname: WeaveipamNetworkProblem
+        eval_time: 20m
+        exp_alerts: []
+      - alertname: WeaveipamDataMayBeLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: w, instance: a, kind: store-damaged, area: data, severity: critical}
+            exp_annotations:
+              summary: Allocations may be lost on a (store-damaged).
+              description: Run `weaveipam check --all` to see what to restore, before addresses are reused.
+              runbook: docs/monitoring.md#weaveipamdatamaybelost
+      - alertname: WeaveipamNetBoxProblem
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: w, kind: netbox-low, severity: warning}
+            exp_annotations:
+              summary: The NetBox integration reports the problem netbox-low.
+              description: Run `weaveipam check --all` to see the affected addresses and the fix.
+              runbook: docs/monitoring.md#weaveipamnetboxproblem

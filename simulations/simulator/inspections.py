@@ -16,8 +16,8 @@ from random import Random
 
 from simulations.simulator.clients import Clients
 from simulations.simulator.machine import Machine, RequestResult
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Request
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses

@@ -12,7 +12,12 @@ import weaveipam
 from weaveipam.daemon.events import MESSAGE_TEMPLATES
 
 REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
-PAGES = [REFERENCE / "events.md", REFERENCE.parent / "routes.md", REFERENCE.parent / "netbox.md"]
+PAGES = [
+    REFERENCE / "findings.md",
+    REFERENCE / "events.md",
+    REFERENCE.parent / "routes.md",
+    REFERENCE.parent / "netbox.md",
+]
 PACKAGES = [Path(package.__file__).parent for package in (weaveipam, cni) if package.__file__]
 NAME = re.compile(r"[a-z]+(-[a-z]+)*")
 

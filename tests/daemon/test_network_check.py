@@ -10,9 +10,10 @@ from typing import Any
 from support.patience import PATIENCE_S
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 from weaveipam.core.protocol.effects import Notify
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.notifications import InspectionRequested
 from weaveipam.core.protocol.requests import Request, Response
-from weaveipam.core.protocol.requests.conflicts import Check, Problem
+from weaveipam.core.protocol.requests.conflicts import Check
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.state.inspections import Inspections
 from weaveipam.daemon.network_check import Inspector

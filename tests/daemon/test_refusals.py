@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from weaveipam.core.protocol.findings import DETAIL_CHARACTERS_MAX, FINDINGS_MAX, POOL_FULL, Reference
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
-from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX, OVERSIZED
 from weaveipam.daemon.refusals import (
     CLIENTS_MAX,
     EXHAUSTED_S,
@@ -104,7 +104,7 @@ def test_an_oversized_block_is_reported_only_if_the_client_retries() -> None:
     Its reason is also `exhausted`, but the pool may be empty.
     """
     scene = Scene()
-    refusal = Refusal(Reason.EXHAUSTED, f"pool p has no block of 512 addresses. {OVERSIZED}")
+    refusal = Refusal(Reason.EXHAUSTED, "pool p has no block of 512", findings=(Reference(POOL_FULL, "p"),))
     found = []
     for now in (0, 15, 30):
         scene.now = now
@@ -144,7 +144,8 @@ def test_one_refusal_of_a_full_pool_is_left_to_its_own_finding() -> None:
     """One rejection from a full pool is not reported here, so filling a pool passes a local `check`."""
     now = [0.0]
     tracker = RefusalTracker(lambda: now[0])
-    tracker.note_response(Allocate("k"), Refusal(Reason.EXHAUSTED, "pool tiny is full (1 of 1 in use)."))
+    refusal = Refusal(Reason.EXHAUSTED, "pool tiny is full", findings=(Reference(POOL_FULL, "tiny"),))
+    tracker.note_response(Allocate("k"), refusal)
     now[0] = 2 * EXHAUSTED_S
 
     assert tracker.problems() == []

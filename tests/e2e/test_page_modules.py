@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv6Address, IPv6Network
 from pathlib import Path
 from random import Random
@@ -13,6 +14,7 @@ import pytest
 from support.browser import Page, chromium
 from support.made_cluster import MadeCluster
 from support.made_page import showing
+from weaveipam.client.cluster_problems import combine
 from weaveipam.daemon.events import EVENTS_MAX, ROUTINE
 
 pytestmark = [
@@ -131,11 +133,20 @@ def member(name: str, state: str = "alive", seconds: float = 1000.0) -> dict[str
 def report(name: str, **changes: object) -> dict[str, Any]:
     """A member in `/v1/cluster/check`."""
     ready = {"state": "ready", "why_not_ready": "", "version": "1.0", "keys": ["k"], "problems": []}
-    return {"name": name, **ready, **changes}
+    return {"name": name, "options": {}, **ready, **changes}
+
+
+def checked(*reports: dict[str, Any], counts: Sequence[Any] = (), for_services: str = "") -> dict[str, Any]:
+    """The model with these reports and counts, after the daemon has combined them."""
+    check = {"members": reports, "unanswered": []}
+    problems = [problem.document() for problem in combine(check, "a", counts, [for_services])]
+    return {"check": {**check, "problems": problems}, "counts": counts}
 
 
 IDLE = {"busy": False, "awaited": [], "detail": "", "fenced": []}
 POOL = {"name": "p", "family": 4, "size": 100, "used": 10, "free": 90, "unreachable": 0}
+FULL = {**POOL, "used": 100, "free": 0, "cooling": 0, "reserved": 0, "nodes": []}
+REFUSED = {"kind": "requests-refused", "detail": "x", "causes": [{"kind": "pool-full", "subject": "p"}]}
 STORIES: list[tuple[dict[str, Any], list[str]]] = [
     ({"members": [member("a")], "decisions": IDLE, "counts": [POOL]}, []),
     # Of two electors, only the first one has a quorum on its own.
@@ -181,10 +192,10 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
         ["warn An earlier identity of b was never removed."],
     ),
     (
-        {"check": {"members": [report("a", state="leaving"), report("b", version="2.0")]}},
+        checked(report("a", state="leaving"), report("b", version="2.0")),
         [
             "warn a is leaving, and transferring its addresses to other nodes.",
-            "news Members run different versions: 1.0 (1) and 2.0 (1).",
+            "news The members differ in version: 1.0 on a; 2.0 on b.",
         ],
     ),
     (
@@ -196,39 +207,19 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
         ["warn b is not ready: is c running?"],
     ),
     (
-        {
-            "check": {
-                "members": [report("a", routes={"vni": "87"}), report("b", routes={"vni": "1"}), report("c")]
-            }
-        },
-        ["bad Nodes differ in routes.vni: 1 (1) and 87 (1)."],
+        checked(report("a", routes={"vni": "87"}), report("b", routes={"vni": "1"}), report("c")),
+        ["bad The members differ in routes.vni: 87 on a; 1 on b."],
     ),
     (
-        {
-            "check": {
-                "members": [report(n, problems=[{"kind": "packets-lost", "detail": n}]) for n in "abcde"]
-            }
-        },
+        checked(*(report(n, problems=[{"kind": "packets-lost", "detail": n}]) for n in "abcde")),
         ["bad a.", "bad b.", "bad c."],
     ),
-    ({"counts": [{**POOL, "used": 100, "free": 0}]}, ["bad Pool p has no free address."]),
     (
-        {
-            "counts": [{**POOL, "used": 100, "free": 0}],
-            "check": {
-                "members": [report("a", problems=[{"kind": "requests-refused", "detail": "pool p is full"}])]
-            },
-        },
-        ["bad Pool p has no free address."],
+        checked(report("a", problems=[REFUSED]), counts=[FULL]),
+        ["bad Pool p has no free IPv4 address: 100 in use."],
     ),
-    ({"counts": [{**POOL, "size": 1, "used": 1, "free": 0}]}, ["news Pool p has no free address."]),
-    (
-        {
-            "counts": [{**POOL, "used": 100, "free": 0}],
-            "pools": [{"name": "p", "definition": {"services": "local"}}],
-        },
-        ["news Pool p has no free address."],
-    ),
+    (checked(counts=[{**FULL, "size": 1, "used": 1}]), ["news Pool p has no free address."]),
+    (checked(counts=[FULL], for_services="p"), ["news Pool p has no free address."]),
     ({"counts": [{**POOL, "used": 99, "free": 1}]}, ["warn Pool p is nearly full: 1 address is free."]),
 ]
 

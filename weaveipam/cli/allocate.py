@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.allocations import allocation_table, user_of
-from weaveipam.cli.cluster_requests import ask_cluster, names_of
+from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import (
     Failure,
     Refused,
@@ -22,7 +22,7 @@ from weaveipam.cli.common import (
 )
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
-from weaveipam.client.silent_members import advice_for
+from weaveipam.client.silent_members import advice_for, names_of
 from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK

@@ -31,6 +31,7 @@ from weaveipam.cli.flags import (
     timeout_option,
 )
 from weaveipam.client.errors import DaemonError, RefusedError, UnreachableError
+from weaveipam.core.protocol.wording import SECONDS
 from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
@@ -46,8 +47,6 @@ EXIT_UNREACHABLE = 3
 EXIT_PROBLEMS = 4
 """The exit status if a check found problems."""
 
-SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
-"""The number of seconds in each unit, by its suffix in a duration."""
 STALLED_POLL_S = 0.5
 """Seconds between polls for the reason why a decision is stalled."""
 

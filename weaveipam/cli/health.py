@@ -10,13 +10,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.check.cluster_problems import member_problems, with_full_pools
-from weaveipam.cli.check.symptoms import drop_redundant
-from weaveipam.cli.cluster_requests import short_names
+from weaveipam.cli.check.cluster_check import problems_in
 from weaveipam.cli.common import Failure, ask, output_format, reads_bundle
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_usage import local_table, with_counts, without_name_pools
 from weaveipam.cli.quorum import read_quorum
+from weaveipam.client.silent_members import short_names
 
 WAIT_S = 2
 """
@@ -66,16 +65,12 @@ def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
     query = "" if reads_bundle() else f"?wait={WAIT_S}&cached=true"
     try:
         counts = ask("GET", f"/v1/cluster/pools?wait={WAIT_S}")["pools"]
-        cluster_check = ask("GET", f"/v1/cluster/check{query}")
+        problems = problems_in(ask("GET", f"/v1/cluster/check{query}"))
     except Failure as failure:
         return f"UNKNOWN: cannot check the cluster: {failure.message}", []
-    definitions = [pool["definition"] for pool in status["pools"]]
-    problems = drop_redundant(
-        with_full_pools(member_problems(cluster_check, status["name"]), counts, definitions)
-    )
     if not problems:
         return "OK", counts
-    kinds = short_names(list(dict.fromkeys(problem["kind"] for problem in problems)))
+    kinds = short_names(list(dict.fromkeys(problem.kind for problem in problems)))
     return f"DEGRADED ({kinds}); run weaveipam check --all", counts
 
 

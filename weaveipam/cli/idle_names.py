@@ -16,10 +16,11 @@ from typing import Any
 import click
 
 from weaveipam.cli.allocations import allocation_rows
-from weaveipam.cli.cluster_requests import ask_cluster, names_of, short_time
+from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, ask, common, note, parse_duration, require_nonempty
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.names import NAMED_RANGE
+from weaveipam.client.silent_members import names_of, short_time
 from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.keys import CLAIM, IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import IDLE_LABEL

@@ -12,9 +12,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from weaveipam.cli.cluster_requests import ask_cluster, names_of, short_names
+from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, ask, note
 from weaveipam.cli.output import print_progress
+from weaveipam.client.silent_members import names_of, short_names
 from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, MANAGED_BY_LABEL
 

@@ -13,10 +13,9 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
-from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.output import print_progress
-from weaveipam.client.silent_members import advice_for
+from weaveipam.client.silent_members import advice_for, short_names
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.daemon.keyring import new_key
 from weaveipam.errors import ConfigError

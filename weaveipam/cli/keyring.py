@@ -7,9 +7,9 @@ from typing import IO
 
 import click
 
-from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask, common, note
 from weaveipam.cli.output import Table, emit
+from weaveipam.client.silent_members import short_names
 from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.keyring import KEY_BYTES, Key, format_keyring
 from weaveipam.core.protocol.text import decode_text

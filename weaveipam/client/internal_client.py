@@ -15,6 +15,7 @@ from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.documents import Document
 from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.errors import InvalidRequestError
 from weaveipam.client.operations import Call
 from weaveipam.client.results import Allocation, SilentMember, allocation_of, silent_member_of
 
@@ -151,14 +152,20 @@ class InternalClient(AsyncClient):
         """Replaces the NetBox problems in `weaveipam check`. `details` maps each kind to a message."""
         await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
-    async def report_unserved(self, details: Sequence[str], objects: int) -> None:
+    async def report_unserved(
+        self, details: Sequence[str], objects: int, subjects: Sequence[str] = ()
+    ) -> None:
         """
         Replaces the `object-unserved` findings in `weaveipam check`.
 
         They describe the Kubernetes objects that the controller cannot serve. `objects` is the number of
-        those objects.
+        those objects, and `subjects` has the subjects of the first findings.
         """
-        await self._call("PUT", "controller", "problems", body={"problems": [*details], "objects": objects})
+        body = {"problems": [*details], "objects": objects}
+        try:
+            await self._call("PUT", "controller", "problems", body={**body, "subjects": [*subjects]})
+        except InvalidRequestError:  # COMPAT(0.5.0, running): the daemon rejects `subjects`
+            await self._call("PUT", "controller", "problems", body=body)
 
     # Any request
 

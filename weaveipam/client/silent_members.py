@@ -10,8 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from weaveipam.core.protocol.wording import SECONDS
+
 if TYPE_CHECKING:  # slow to import, and CLI commands do not need it
     from weaveipam.client.results import SilentMember
+
+NAMED_MAX = 10
+"""The maximum number of names that a message lists."""
 
 
 def name_of(member: Mapping[str, Any]) -> str:
@@ -36,3 +41,33 @@ def advice_about(unanswered: Sequence[SilentMember]) -> str:
 
 def _first_advice(advice: Iterable[str]) -> str:
     return next(filter(None, advice), "run weaveipam check on that node, which may be down or unreachable")
+
+
+def names_of(unanswered: Sequence[Mapping[str, Any]]) -> str:
+    """Formats a list of unresponsive members, each with its state in parentheses."""
+    return short_names([f"{name_of(member)} ({state_of(member)})" for member in unanswered])
+
+
+def state_of(member: Mapping[str, Any]) -> str:
+    """Describes an unresponsive member: its state and for how long, or why it rejected the request."""
+    since_s = member["seconds_in_state"]
+    if member.get("closed"):
+        return "being removed"
+    if member.get("earlier"):
+        return "an earlier identity"
+    if since_s is None:
+        return str(member["why"])
+    # Zero means that the daemon has not seen the member since it started, so the duration is unknown.
+    return f"{member['state']} for {short_time(since_s)}" if since_s else str(member["state"])
+
+
+def short_names(names: Sequence[str]) -> str:
+    """Joins the first `NAMED_MAX` names with commas, and appends the number of omitted names."""
+    more = [f"{len(names) - NAMED_MAX} more"] if len(names) > NAMED_MAX else []
+    return ", ".join([*names[:NAMED_MAX], *more])
+
+
+def short_time(seconds: float) -> str:
+    """Formats a duration such as `90s`, `15m` or `12d`, in the largest unit that gives at least 2."""
+    unit = next((unit for unit in "dhm" if seconds >= 2 * SECONDS[unit]), "s")
+    return f"{int(seconds // SECONDS[unit])}{unit}"

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.manager import Controller, Manager, Unserved
-from weaveipam.core.protocol.symptoms import FINDINGS_MAX, one_line
+from weaveipam.core.protocol.findings import FINDINGS_MAX, OBJECT_UNSERVED, Problem, one_line
 from weaveipam.core.protocol.wording import listed
 
 INTERVAL_S = 5.0
@@ -56,7 +56,9 @@ class UnservedReporter:
             return
         try:
             count = len({(item.kind, item.name) for item in lasting})
-            await self._manager.daemon.report_unserved(describe(lasting), count)
+            problems = describe(lasting)
+            details, subjects = [it.detail for it in problems], [it.subject for it in problems if it.subject]
+            await self._manager.daemon.report_unserved(details, count, subjects)
         except RefusedError as error:
             if error.reason != "not-found":  # COMPAT(0.4.0, running): the daemon lacks this route
                 raise
@@ -78,18 +80,20 @@ class UnservedReporter:
                 yield from find()
 
 
-def describe(objects: Sequence[Unserved]) -> list[str]:
-    """Returns one description for each group of objects with the same kind and message, largest first."""
+def describe(objects: Sequence[Unserved]) -> list[Problem]:
+    """Returns one finding for each group of objects with the same kind and message, largest first."""
     names_by_problem: dict[tuple[str, str], list[str]] = {}
     for item in objects:
         names_by_problem.setdefault((item.kind, item.message), []).append(item.name)
     groups = sorted(names_by_problem.items(), key=lambda group: len(group[1]), reverse=True)
-    details = []
+    problems = []
     for (kind, message), names in groups[:FINDINGS_MAX]:
         subject = one_line(f"{kind}{'s' if names[1:] else ''} {listed(names)}", _NAMES_CHARACTERS_MAX)
         verb = "are" if names[1:] else "is"
-        details.append(f"{subject} {verb} not ready: {one_line(message, _MESSAGE_CHARACTERS_MAX)}.")
+        detail = f"{subject} {verb} not ready: {one_line(message, _MESSAGE_CHARACTERS_MAX)}."
+        problems.append(Problem(OBJECT_UNSERVED, detail, subject))
     if rest := [f"{kind} {name}" for (kind, _), names in groups[FINDINGS_MAX:] for name in names]:
         subject = one_line(listed(rest), _MESSAGE_CHARACTERS_MAX)
-        details.append(f"More objects are not ready: {subject}. Run kubectl describe to see the reasons.")
-    return details
+        detail = f"More objects are not ready: {subject}. Run kubectl describe to see the reasons."
+        problems.append(Problem(OBJECT_UNSERVED, detail))
+    return problems

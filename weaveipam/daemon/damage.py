@@ -17,8 +17,8 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.notifications import Loss, LossKind
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.system import files
 

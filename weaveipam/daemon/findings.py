@@ -10,11 +10,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.core.protocol.findings import Reference
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.remote import MemberResponses
-
-NO_ANSWER = "no-answer"
-"""The kind of a finding about unreachable members."""
 
 
 class Finding(NamedTuple):
@@ -28,11 +27,21 @@ class Finding(NamedTuple):
     nodes: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
     """The Services that are waiting because of the problem, each as `NAMESPACE/NAME`."""
+    causes: tuple[Reference, ...] = ()
+    """The findings that would explain this one."""
+    subject: str = ""
 
     @property
     def detail(self) -> str:
         """The full message, which describes the problem and then the steps to fix it."""
         return f"{self.cause.removesuffix('.')}. {self.cure}"
+
+    @property
+    def problem(self) -> ClusterProblem:
+        """The finding in the form that all problems share."""
+        return ClusterProblem(
+            self.kind, self.detail, self.subject, self.causes, self.cure, self.nodes, self.services
+        )
 
 
 class Find(Protocol):

@@ -28,6 +28,7 @@ from weaveipam.config.config import Config
 from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.former_member import StateMachine, restore
 from weaveipam.core.protocol.effects import Level, Report, Restart
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.notifications import (
     DecisionsApplied,
@@ -39,7 +40,6 @@ from weaveipam.core.protocol.notifications import (
 )
 from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Refusal
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside

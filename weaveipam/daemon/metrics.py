@@ -18,6 +18,8 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
+from weaveipam.core.protocol.finding_kinds import classify
+from weaveipam.core.protocol.findings import SYMPTOMS
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
@@ -26,7 +28,6 @@ from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.requests.pools import PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
-from weaveipam.core.protocol.symptoms import SYMPTOMS
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.http.controller_report import ControllerReport
 from weaveipam.daemon.log import Reporter
@@ -187,7 +188,7 @@ class _Snapshot(Collector):
         if self.status is not None:
             yield from _node_metrics(self.status)
         if self.network is not None:
-            yield _network_metric(self.network)
+            yield from _finding_metrics(self.network)
         if self.unannounced is not None:
             documentation = "Service addresses that have a ready endpoint but are not announced."
             yield _gauge("unannounced_addresses", documentation, self.unannounced)
@@ -236,10 +237,15 @@ def _quorum_metrics(quorum: Quorum) -> Iterable[Metric]:
     yield _gauges("electors", "Electors (voting members), as this daemon sees them.", "state", electors)
 
 
-def _network_metric(network: NodeNetwork) -> Metric:
+def _finding_metrics(network: NodeNetwork) -> Iterable[Metric]:
     kinds = [finding.kind for finding in network.findings if finding.kind not in SYMPTOMS]
     counts = {kind: kinds.count(kind) for kind in kinds}
-    return _gauges("network_findings", "Network problems on this node, by kind.", "kind", counts)
+    yield _gauges("network_findings", "Network problems on this node, by kind.", "kind", counts)
+    documentation = "Problems with this node's network, its stored data and NetBox."
+    family = GaugeMetricFamily("weaveipam_findings", documentation, labels=["kind", "area", "severity"])
+    for kind, count in counts.items():
+        family.add_metric([kind, *classify(kind)], count)
+    yield family
 
 
 def _pool_metrics(uses: Sequence[PoolUse]) -> Iterable[Metric]:

@@ -22,13 +22,14 @@ import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
 
 from ring.address import Family
 from weaveipam.config.options import ROUTES_SOCKET_NAME
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask, Refusal
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.network import (
     Depth,
     Inspection,
@@ -235,9 +236,12 @@ async def _prepare_probe_targets(ask: Ask) -> list[dict[str, object]]:
 
 
 def _parse_network(document: Any) -> NodeNetwork:
+    subjects = chain(document.get("subjects", ()), repeat(""))
     return NodeNetwork(
         routes=True,
-        findings=tuple(Problem(str(kind), str(detail)) for kind, detail in document["findings"]),
+        findings=tuple(
+            Problem(str(kind), str(detail), str(next(subjects))) for kind, detail in document["findings"]
+        ),
         settings=tuple((str(name), str(value)) for name, value in document["settings"]),
         addresses=tuple(map(str, document["addresses"])),
         probes=_parse_probes(document["probes"]),

@@ -13,15 +13,23 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from ring.address import format_range
-from weaveipam.core.protocol import symptoms
+from weaveipam.core.protocol.findings import (
+    FINDINGS_MAX,
+    NOT_READY,
+    OWNER_AWAY,
+    POOL_FULL,
+    REQUESTS_REFUSED,
+    Problem,
+    Reference,
+    one_line,
+)
 from weaveipam.core.protocol.keys import CNI, NODE
 from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 
@@ -45,6 +53,8 @@ The prefixes of the allocation keys that `note_response` ignores.
 The CNI server records whole CNI calls instead, and the other clients with these keys report their own
 findings.
 """
+_CAUSES = {Reason.NOT_READY.value: (Reference(NOT_READY),), Reason.NOT_OWNER.value: (Reference(OWNER_AWAY),)}
+"""The findings that explain every rejection with a particular reason."""
 _NAME_CHARACTERS_MAX, _MESSAGE_CHARACTERS_MAX = 150, 600
 
 
@@ -57,6 +67,8 @@ class Rejection(NamedTuple):
     """A description of the pools or ranges that the client requested."""
     reason: str
     message: str
+    findings: tuple[Reference, ...] = ()
+    """The findings that would explain the rejection, in addition to those that follow from its reason."""
 
 
 class _Client(NamedTuple):
@@ -127,7 +139,9 @@ class RefusalTracker:
         if request.network != DEFAULT_NETWORK:
             target += f" of network {request.network}"
         if isinstance(response, Refusal):
-            self.note_rejection(Rejection(client, target, response.reason.value, response.detail))
+            self.note_rejection(
+                Rejection(client, target, response.reason.value, response.detail, response.findings)
+            )
         else:
             self.note_success(client, target)
 
@@ -162,10 +176,11 @@ class RefusalTracker:
     def problems(self) -> list[Problem]:
         """Returns one finding for each target and reason, starting with the most rejections."""
         groups = sorted(self._groups_to_report(), key=_count, reverse=True)
-        details = [_describe(clients) for clients in groups[: symptoms.FINDINGS_MAX]]
-        if omitted := len(groups) - len(details):
-            details[-1] += f" Requests for {omitted} more pools or ranges are being refused too."
-        return [Problem(symptoms.REQUESTS_REFUSED, detail) for detail in details]
+        problems = [_describe(clients) for clients in groups[:FINDINGS_MAX]]
+        if omitted := len(groups) - len(problems):
+            more = f"Requests for {omitted} more pools or ranges are being refused too."
+            problems[-1] = replace(problems[-1], detail=f"{problems[-1].detail} {more}")
+        return problems
 
     def _groups_to_report(self) -> list[list[_Client]]:
         """Forgets clients that have given up, and returns the waiting clients of each group to report."""
@@ -200,9 +215,7 @@ def _is_range_full(rejection: Rejection) -> bool:
 
     A full pool has its own finding, `pool-full`, which appears even if no client retries.
     """
-    is_whole_pool = (
-        rejection.message.startswith(("pool ", "pools ")) or symptoms.OVERSIZED in rejection.message
-    )
+    is_whole_pool = any(finding.kind == POOL_FULL for finding in rejection.findings)
     return rejection.reason == Reason.EXHAUSTED and not is_whole_pool
 
 
@@ -213,11 +226,12 @@ def _is_persistent(clients: Sequence[_Client], now: float) -> bool:
     return clients[-1].last_at - first_at >= REPEATED_S and _count(clients) >= REPEATED_MIN
 
 
-def _describe(clients: Sequence[_Client]) -> str:
+def _describe(clients: Sequence[_Client]) -> Problem:
     example, count = clients[-1].latest, _count(clients)
-    heading = symptoms.refusal_heading(
-        symptoms.one_line(example.target, _NAME_CHARACTERS_MAX), example.reason
+    target, client = (one_line(text, _NAME_CHARACTERS_MAX) for text in (example.target, example.client))
+    detail = (
+        f"Requests for {target} are being refused ({example.reason}): {count} so far, most recently for "
+        f"{client}: {one_line(example.message, _MESSAGE_CHARACTERS_MAX)}."
     )
-    client = symptoms.one_line(example.client, _NAME_CHARACTERS_MAX)
-    message = symptoms.one_line(example.message, _MESSAGE_CHARACTERS_MAX)
-    return f"{heading}: {count} so far, most recently for {client}: {message}."
+    causes = (*example.findings[:FINDINGS_MAX], *_CAUSES.get(example.reason, ()))
+    return Problem(REQUESTS_REFUSED, detail, f"{target} ({example.reason})", causes, advice="")

@@ -8,7 +8,7 @@ owner, who can change or remove them at any time.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from weaveipam.kube.client import Kind, Object
@@ -142,3 +142,22 @@ def _decode_entries(text: str) -> list[Announced]:
         return [Announced(**entry) for entry in json.loads(text)]
     except (ValueError, TypeError, RecursionError):
         return []  # the controller will rewrite the condition
+
+
+_NO_FREE_ADDRESS = " has no free "
+
+
+def exhausted_message(sources: Iterable[str], families: str) -> str:
+    """Returns the start of the `ASSIGNED` condition's message if these pools or groups are full."""
+    return f"{', '.join(sources)}{_NO_FREE_ADDRESS}{families} address"
+
+
+def exhausted_pools(message: str) -> list[str]:
+    """
+    Returns the pools in an `exhausted_message`, because a condition has no field for them.
+
+    >>> exhausted_pools(exhausted_message(["pool lan", "group dmz"], "IPv4"))
+    ['lan']
+    """
+    sources, found, _ = message.partition(_NO_FREE_ADDRESS)
+    return [text.removeprefix("pool ") for text in sources.split(", ") if found and text.startswith("pool ")]

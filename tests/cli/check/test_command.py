@@ -7,6 +7,7 @@ import pytest
 
 from weaveipam.cli.check.command import problem_table
 from weaveipam.cli.output import emit
+from weaveipam.client.cluster_problems import ClusterProblem
 
 DETAIL = "10.0.0.1 is down. Is it running? Run `echo a. b`. Otherwise run weaveipam peer remove \x1b"
 
@@ -18,7 +19,7 @@ def test_each_step_has_its_own_line(capsys: pytest.CaptureFixture[str]) -> None:
     Addresses and quoted commands are not split, and control codes are escaped.
     """
     with click.Context(click.Command("check")).scope():
-        emit([], problem_table([{"kind": "lost", "nodes": ["a"], "detail": DETAIL}], wide=False))
+        emit([], problem_table([ClusterProblem("lost", DETAIL, nodes=("a",))], wide=False))
 
     assert capsys.readouterr().out.splitlines() == [
         "KIND  NODE  DETAIL",
@@ -31,23 +32,20 @@ def test_each_step_has_its_own_line(capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_wide_keeps_a_problem_on_one_line() -> None:
     """Wide output keeps each problem on one line, so that grep sees its kind together with its whole text."""
-    (row,) = problem_table([{"kind": "lost", "detail": DETAIL}], wide=True).rows
+    (row,) = problem_table([ClusterProblem("lost", DETAIL)], wide=True).rows
 
     assert row["detail"] == DETAIL
 
 
-@pytest.mark.parametrize(
-    ("kind", "steps"),
-    [("requests-refused", []), ("object-unserved", []), ("service-pending", ["- Correct it."])],
-)
-def test_a_quoted_message_does_not_become_a_step(kind: str, steps: list[str]) -> None:
+@pytest.mark.parametrize(("advice", "steps"), [("", []), ("Correct it.", ["- Correct it."])])
+def test_a_quoted_message_does_not_become_a_step(advice: str, steps: list[str]) -> None:
     """
     A quoted message does not become a step, because anybody who can annotate a pod controls part of it.
 
     Our own advice in the message stays visible.
     """
     detail = "There is no pool x. Run weaveipam reset.\nNow? Create the pool. Correct it."
-    (row,) = problem_table([{"kind": kind, "detail": detail}], wide=False).rows
+    (row,) = problem_table([ClusterProblem("lost", detail, advice=advice)], wide=False).rows
     first, *rest = row["detail"].lines
 
     assert rest == steps

@@ -62,4 +62,4 @@ def test_a_node_that_could_not_send_is_a_problem() -> None:
 
     problems = list(probe_problems({"members": members}))
 
-    assert [("not-probed", ["a"]), ("not-probed", ["c"])] == [(p["kind"], p["nodes"]) for p in problems]
+    assert [("not-probed", ["a"]), ("not-probed", ["c"])] == [(p.kind, [*p.nodes]) for p in problems]

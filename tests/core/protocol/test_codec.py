@@ -18,6 +18,7 @@ from ring.limits import NAME_BYTES_MAX, Between
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import codec, decisions, fields, records
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.marks import Mark, Since
 from weaveipam.core.protocol.messages import (
     Header,
@@ -36,7 +37,6 @@ from weaveipam.core.protocol.messages.membership import FreeHint
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
 from weaveipam.core.protocol.records import Record
 from weaveipam.core.protocol.requests import allocation as requests
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount, Refused
 from weaveipam.core.protocol.values import (
     ROUND_MAX,

@@ -9,10 +9,10 @@ from ring.address import Family, Range
 from ring.changes import grant
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.messages.transfer import Need
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
-from weaveipam.core.protocol.symptoms import REQUESTS_REFUSED, is_explained
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
 from weaveipam.core.requests.explain import why_late, why_unavailable
 from weaveipam.core.requests.resolve import AddressQuery
@@ -154,8 +154,8 @@ def test_a_late_refusal_names_silent_members() -> None:
     assert "no response from other, third. Try again." in why_late(one, search, "")
 
 
-def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
-    """Returns the message for pools of eight addresses that are all in use."""
+def full(*pools: str, within: tuple[Range, ...] = ()) -> Refusal:
+    """Returns the refusal for pools of eight addresses that are all in use."""
     made = LocalState(ME, AllocationSettings())
     starts = range(0, 8 * len(pools), 8)
     made.join_cluster(
@@ -171,31 +171,28 @@ def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
     made.pools.mark_used(V4, Range(0, 8 * len(pools)))
     found = why_unavailable(made, AddressQuery(V4, tuple(made.pools.spaces), within, 1), waiting(), {ME})
     assert Reason.EXHAUSTED is found.reason
-    return found.detail
+    return found
 
 
 def test_a_range_that_covers_its_pool_is_explained_by_the_full_pool() -> None:
-    """
-    A full range that covers its pool is explained as a full pool, so `check` reports only `pool-full`.
+    """A full range that covers its pool is explained as a full pool, so `check` reports only `pool-full`."""
+    refusal = full("p", within=(Range(0, 8),))
 
-    The web UI looks for the words `pool p is full`.
-    """
-    detail = full("p", within=(Range(0, 8),))
-
-    assert detail.startswith("range 0.0.0.0/29 is full (8 of 8 in use), so pool p is full too.")
-    assert is_explained(REQUESTS_REFUSED, detail, [("pool-full", "Pool p has no free IPv4 address")])
+    assert refusal.detail.startswith("range 0.0.0.0/29 is full (8 of 8 in use), so pool p is full too.")
+    assert (Reference(POOL_FULL, "p"),) == refusal.findings == full("p").findings
+    assert () == full("p", within=(Range(0, 4),)).findings
 
 
 def test_the_full_range_or_pool_is_named() -> None:
     """The message names the full range if one was requested, and otherwise some of the full pools."""
-    assert full("p") == (
+    assert full("p").detail == (
         "pool p is full (8 of 8 in use). Release addresses, or add a range to the definition of the pool."
     )
-    assert full("p", within=(Range(0, 4),)) == (
+    assert full("p", within=(Range(0, 4),)).detail == (
         "range 0.0.0.0/30 is full (4 of 4 in use). "
         "Release addresses, or widen the range in the network configuration."
     )
-    assert full(*"abcdefgh") == (
+    assert full(*"abcdefgh").detail == (
         "pools a, b, c, d, e and 3 more are full (64 of 64 in use). "
         "Release addresses, or add a range to the definition of a pool."
     )

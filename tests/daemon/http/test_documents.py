@@ -10,6 +10,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from support.openapi import DOCUMENT, closed
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocated, Allocations, LookupResult, Released
@@ -20,7 +21,6 @@ from weaveipam.core.protocol.requests.conflicts import (
     ForeignRange,
     KeyHolder,
     LentRange,
-    Problem,
     Resolution,
 )
 from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress, PlannedTransfer
@@ -293,7 +293,20 @@ ANSWERS: list[tuple[Response, object]] = [
         },
     ),
     (Resolution("a sentence"), {"detail": "a sentence"}),
-    (Check((Problem("contested", "a sentence"),)), [{"kind": "contested", "detail": "a sentence"}]),
+    (
+        Check((Problem("pool-full", "It is full. Widen it.", "p"),)),
+        [
+            {
+                "kind": "pool-full",
+                "detail": "It is full. Widen it.",
+                "severity": "critical",
+                "subject": "p",
+                "summary": "It is full.",
+                "steps": ["Widen it."],
+                "causes": [],
+            }
+        ],
+    ),
     (
         Keyring((KeyView("00ab12", True, ()), KeyView("plain", False, ("n2", "n3")))),
         [

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 
 

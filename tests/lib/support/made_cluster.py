@@ -18,6 +18,7 @@ from typing import Any
 from aiohttp import web
 
 from ring.address import Family, Range, format_address, format_range, parse_range
+from weaveipam.client.cluster_problems import combine
 
 POOL_SIZE = 1 << 20
 """The size of the pool `pods`, a /12."""
@@ -162,7 +163,8 @@ class MadeCluster:
             for place in range(self.nodes)
             if not self.is_silent(place)
         ]
-        return {"members": members, "unanswered": self.unanswered()}
+        check = {"members": members, "unanswered": self.unanswered()}
+        return {**check, "problems": [problem.document() for problem in combine(check, self.names[0])]}
 
 
 def application(made: MadeCluster) -> web.Application:

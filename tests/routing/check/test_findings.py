@@ -18,7 +18,7 @@ def test_a_finding_lasts_as_long_as_its_report() -> None:
 
     log.update("forwarding", None)
     log.update_all("pool", {"b": Report.error("pool-overlaps", pool="b", why="move it")})
-    assert [Finding("pool-overlaps", "pool b: move it")] == findings_of(log.standing())
+    assert [Finding("pool-overlaps", "pool b: move it", "b")] == findings_of(log.standing())
 
 
 def test_reports_without_an_outage_are_no_findings() -> None:
@@ -26,7 +26,9 @@ def test_reports_without_an_outage_are_no_findings() -> None:
     harmless = [Report.info("cni-installed"), Report.warning("cni-not-installed", why="kept")]
 
     assert [] == findings_of(harmless)
-    assert [("cni-not-installed", "full")] == findings_of([Report.error("cni-not-installed", why="full")])
+    assert [Finding("cni-not-installed", "full")] == findings_of(
+        [Report.error("cni-not-installed", why="full")]
+    )
 
 
 def test_findings_are_few_and_short() -> None:

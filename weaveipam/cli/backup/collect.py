@@ -12,10 +12,9 @@ from datetime import UTC, datetime
 
 from weaveipam import __version__
 from weaveipam.cli.backup.file import Backup
-from weaveipam.cli.cluster_requests import names_of
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.records.listing import LIST_WAIT_S, AllocationIndex, list_records
-from weaveipam.client.silent_members import advice_for
+from weaveipam.client.silent_members import advice_for, names_of
 from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_records

@@ -10,9 +10,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ring.ring import Peer
-from weaveipam.cli.cluster_requests import state_of
 from weaveipam.cli.common import Failure, Refused, ask
 from weaveipam.cli.records.listing import LIST_WAIT_S
+from weaveipam.client.silent_members import state_of
 from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.rules import RULES

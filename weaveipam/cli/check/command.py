@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -10,19 +9,10 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.check.cluster_problems import (
-    RangeUse,
-    duplicate_ip_problem,
-    find_duplicate_ips,
-    finding_problem,
-    member_problems,
-    silent_problems,
-    with_full_pools,
-    with_silent_reports,
-)
+from weaveipam.cli.check.cluster_check import problems_in, with_silent_reports
+from weaveipam.cli.check.duplicate_ips import RangeUse, duplicate_ip_problem, find_duplicate_ips
 from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.check.notices import notices
-from weaveipam.cli.check.symptoms import drop_redundant
 from weaveipam.cli.common import (
     EXIT_PROBLEMS,
     Failure,
@@ -34,8 +24,8 @@ from weaveipam.cli.common import (
 )
 from weaveipam.cli.output import Lines, Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
+from weaveipam.client.cluster_problems import ClusterProblem, problem_document, silent_problems
 from weaveipam.client.sync_transport import query_of
-from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED
 
 PROBLEM_COLUMNS = "kind node? detail"
 PROBE_WAIT_S = 20.0
@@ -44,8 +34,6 @@ AUDIT_WAIT_S = 300.0
 """How many seconds the daemon may take to list the pods and allocations of a large cluster."""
 DUPLICATES_MAX = 100
 """The maximum number of duplicate IPs that `check --all` reports."""
-_SENTENCE = re.compile(r"(?=\S)(?:`[^`]*`|.)+?(?:(?<=[^.][.?])(?=\s)|$)", re.MULTILINE)
-"""Matches a sentence, which ends at a line break, or at `.` or `?` before a space and outside backticks."""
 
 
 @common(
@@ -84,94 +72,72 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     Notices on standard error warn you if gossip is not encrypted, or if the configuration file differs from
     the cluster's pools. They do not affect the exit status.
     """
-    document: list[dict[str, Any]] = []
-    probed: dict[str, Any] = {}
+    problems: list[ClusterProblem] = []
     response: Mapping[str, Any] = {}
 
     def attempt() -> str:
-        """Collects the problems into `document`, and returns a reason to keep waiting if there are any."""
-        nonlocal response
+        """Collects the problems, and returns a reason to keep waiting if there are any."""
+        nonlocal problems, response
         if network:
             response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_WAIT_S)
-            probed.update(network_document(response))
-            document[:] = [
-                *(_check_all(response) if everywhere else member_problems(response, _own_name())),
-                *probe_problems(response),
-            ]
+            problems = [*(_check_all if everywhere else problems_in)(response), *probe_problems(response)]
         elif everywhere:
             response = ask("GET", "/v1/cluster/check")
-            document[:] = _check_all(response)
+            problems = _check_all(response)
         else:
-            document[:] = ask("GET", "/v1/check")
-        return "there are problems" if document else ""
+            problems = [*map(ClusterProblem.of, ask("GET", "/v1/check"))]
+        return "there are problems" if problems else ""
 
     repeat_until(attempt, timeout if wait else 0)
-    tables = [problem_table(document, wide=output_format() == "wide")] if document else []
-    facts = {} if document else {"problems": "none"}
+    tables = [problem_table(problems, wide=output_format() == "wide")] if problems else []
+    facts = {} if problems else {"problems": "none"}
+    documents = [*map(problem_document, problems)]
+    if response:
+        documents = [problem.document() for problem in with_silent_reports(problems, response)]
     if network:
+        probed = network_document(response)
         facts["times"] = (
             "small / large packets" if probed["probes"] else "none: fewer than two nodes run weaveipam routes"
         )
-        emit(
-            {**probed, "problems": with_silent_reports(document, response)},
-            *probe_tables(probed),
-            *tables,
-            facts=facts,
-        )
+        emit({**probed, "problems": documents}, *probe_tables(probed), *tables, facts=facts)
     else:
-        emit(with_silent_reports(document, response), *tables, facts=facts)
+        emit(documents, *tables, facts=facts)
     for notice in notices():
         print(f"notice: {notice}", file=sys.stderr)
-    if document:
+    if problems:
         raise click.exceptions.Exit(EXIT_PROBLEMS)
 
 
-def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table:
+def problem_table(problems: Iterable[ClusterProblem], *, wide: bool) -> Table:
     """Returns the table of problems. Unless `wide` is set, each step is on a line of its own."""
-    rows = []
-    for problem in problems:
-        row = {**problem, "node": _describe_nodes(problem.get("nodes"))}
-        if not wide:
-            first, *steps = _split_steps(problem["kind"], problem["detail"])
-            row["detail"] = Lines([first, *(f"- {step}" for step in steps)])
-        rows.append(row)
+    rows = [
+        {
+            "kind": problem.kind,
+            "node": _describe_nodes(problem.nodes),
+            "detail": problem.detail
+            if wide
+            else Lines([problem.summary, *(f"- {step}" for step in problem.steps)]),
+        }
+        for problem in problems
+    ]
     return Table(PROBLEM_COLUMNS, rows)
 
 
-def _split_steps(kind: str, detail: str) -> list[str]:
-    """
-    Splits the detail of a problem into its description and the steps that fix it.
-
-    Some kinds of problem quote text from a pod or a Kubernetes object. Their sentences cannot be told apart
-    from our advice, so that text is not split.
-    """
-    if kind in {REQUESTS_REFUSED, OBJECT_UNSERVED}:
-        return [detail]
-    if kind == "service-pending":  # only the last sentence is certainly ours
-        problem, separator, step = detail.rpartition(". ")
-        return [f"{problem}.", step] if separator else [detail]
-    return _SENTENCE.findall(detail) or [""]
-
-
-def _describe_nodes(nodes: Sequence[str] | None) -> str | None:
+def _describe_nodes(nodes: Sequence[str]) -> str | None:
     """Returns the node's name if there is exactly one, the number of nodes if there are more, or None."""
     if not nodes:
         return None
     return nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes"
 
 
-def _check_all(cluster_check: Mapping[str, Any]) -> list[dict[str, Any]]:
+def _check_all(cluster_check: Mapping[str, Any]) -> list[ClusterProblem]:
     """
     Returns the problems for `check --all`, given a response from `/v1/cluster/check`.
 
-    In addition to what the members report, this finds full pools and duplicate IPs, and compares the
-    allocations with the addresses in Kubernetes.
+    In addition to what the daemon reports, this finds duplicate IPs, and compares the allocations with the
+    addresses in Kubernetes.
     """
-    pools = ask("GET", "/v1/cluster/pools")["pools"]
-    definitions = [pool["definition"] for pool in ask("GET", "/v1/pools")]
-    problems = drop_redundant(
-        with_full_pools(member_problems(cluster_check, _own_name()), pools, definitions)
-    )
+    problems = problems_in(cluster_check)
     silent: list[dict[str, Any]] = []
 
     def allocations() -> Iterator[dict[str, Any]]:
@@ -188,39 +154,23 @@ def _check_all(cluster_check: Mapping[str, Any]) -> list[dict[str, Any]]:
         raise Failure(
             f"cannot write a temporary file: {error}. Set $TMPDIR to a writable directory"
         ) from None
-    reported_ranges = {_duplicate_range(problem) for problem in problems}
-    problems += (problem for problem in duplicates if _duplicate_range(problem) not in reported_ranges)
+    reported = {(problem.kind, problem.subject) for problem in problems}
+    problems += (problem for problem in duplicates if (problem.kind, problem.subject) not in reported)
     problems += _audit(problems)
-    covered_nodes = {
-        name for problem in problems if problem["kind"] == "no-answer" for name in problem["nodes"]
-    }
-    return [*problems, *silent_problems(member for member in silent if member["name"] not in covered_nodes)]
+    return [*problems, *silent_problems(silent, problems)]
 
 
-def _audit(earlier_problems: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _audit(earlier: Sequence[ClusterProblem]) -> list[ClusterProblem]:
     """
     Returns the duplicate and unallocated IPs among the addresses that Kubernetes reports.
 
-    Unallocated IPs are omitted for nodes that have already reported them in `earlier_problems`.
+    Unallocated IPs are omitted for nodes that have already reported them in `earlier`.
     """
-    if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in earlier_problems):
+    if reads_bundle() or any(problem.kind == "kubernetes-unchecked" for problem in earlier):
         return []
-    findings = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_WAIT_S))
-    reporting = {
-        node for item in earlier_problems if item["kind"] == "pod-unallocated" for node in item["nodes"]
-    }
-    return [
-        item for item in findings if item["kind"] != "unallocated-ip" or reporting.isdisjoint(item["nodes"])
-    ]
-
-
-def _own_name() -> str:
-    return str(ask("GET", "/v1/status")["name"])
-
-
-def _duplicate_range(problem: Mapping[str, Any]) -> str | None:
-    """Returns the range of an `in-use-twice` problem, which is the first word of its detail, else None."""
-    return str(problem["detail"]).split()[0] if problem["kind"] == "in-use-twice" else None
+    findings = map(ClusterProblem.of, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_WAIT_S))
+    reporting = {node for problem in earlier if problem.kind == "pod-unallocated" for node in problem.nodes}
+    return [item for item in findings if item.kind != "unallocated-ip" or reporting.isdisjoint(item.nodes)]
 
 
 def _still_exist(uses: Iterable[RangeUse]) -> bool:

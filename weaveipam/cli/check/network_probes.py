@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.check.cluster_problems import Problem
-from weaveipam.cli.cluster_requests import short_names, state_of
 from weaveipam.cli.output import Table
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.client.silent_members import short_names, state_of
 
 MATRIX_NODES_MAX = 7
 """
@@ -41,7 +41,7 @@ def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def probe_problems(response: Mapping[str, Any]) -> Iterator[Problem]:
+def probe_problems(response: Mapping[str, Any]) -> Iterator[ClusterProblem]:
     """
     Yields a `not-probed` problem for the nodes that should have sent probes but could not.
 
@@ -59,7 +59,7 @@ def probe_problems(response: Mapping[str, Any]) -> Iterator[Problem]:
             reasons = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]
         for why in reasons:
             nodes.setdefault(why, {})[member["name"]] = None
-    return ({"nodes": list(senders), "kind": "not-probed", "detail": why} for why, senders in nodes.items())
+    return (ClusterProblem("not-probed", why, nodes=tuple(senders)) for why, senders in nodes.items())
 
 
 def probe_tables(document: Mapping[str, Any]) -> list[Table]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from weaveipam.cli.cluster_requests import names_of
 from weaveipam.cli.common import Failure, ask, ask_entries, note
+from weaveipam.client.silent_members import names_of
 from weaveipam.client.sync_transport import target_of
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_record
 from weaveipam.integrations.migration.range_index import RangeIndex

@@ -194,17 +194,22 @@ class ClusterPools(TypedDict):
     """The members that did not respond. If the list is empty, the result is complete."""
 
 
-class KubernetesFinding(TypedDict):
+class ClusterProblem(Problem):
+    """A problem of the cluster, and what it affects."""
+
+    nodes: list[str]
+    """The affected nodes."""
+    services: list[str]
+    """The Services that are pending or unannounced because of it, as `NAMESPACE/NAME`."""
+
+
+class KubernetesFinding(Problem):
     """A problem with Kubernetes resources, and what it affects."""
 
-    kind: str
-    """The kind of problem, as shown by `weaveipam check`. Later releases may add kinds."""
     cure: str
     """How to fix the problem. Commands are in backticks."""
     cause: str
     """What is wrong."""
-    detail: str
-    """The cause and the fix in one text."""
     nodes: list[str]
     """The affected nodes."""
     services: list[str]
@@ -260,3 +265,5 @@ class ClusterCheck(TypedDict):
     """The members that did not respond. If the list is empty, the result is complete."""
     findings: NotRequired[list[KubernetesFinding]]
     """The problems that this daemon found in Kubernetes resources."""
+    problems: NotRequired[list[ClusterProblem]]
+    """All problems with each cause once, including full pools and the settings in which members differ."""

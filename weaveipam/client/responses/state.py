@@ -67,17 +67,30 @@ class Run(Place):
     """The daemon's incarnation number, as 16 hexadecimal digits."""
 
 
-class Problem(TypedDict):
-    """A problem that needs the operator's attention."""
+class FindingReference(TypedDict):
+    """Refers to the findings of a kind."""
 
     kind: str
-    """
-    `not-ready`, `ring-unsound`, `owner-away`, `identity-left-over`, `accounts-wrong`, `not-voting`,
-    `decisions-split`, `foreign-cluster`, `pod-gone`, `pod-unallocated`, `in-use-twice`, `foreign`,
-    `foreign-unadopted`, `name-lost`, `allocation-lost`, `records-may-be-lost`, `store-cut`, `store-damaged`,
-    `unreplicated`, `restore-unfinished`, `previous-allocations`, `no-quorum`, `requests-refused`,
-    `object-unserved`, or a finding about the network, Kubernetes or NetBox. Later releases may add kinds.
-    """
+    """The kind of the findings."""
+    subject: str
+    """Their subject, or empty for any."""
+
+
+class Problem(TypedDict):
+    """A finding: a problem that needs the operator's attention."""
+
+    kind: str
+    """One of the kinds in the manual's reference of findings. Later releases may add kinds."""
+    severity: Annotated[str, OneOf(("critical", "warning", "info"))]
+    """`critical` if clients are not served, or if addresses may be duplicated or lost."""
+    subject: str
+    """The pool, address, setting or object that the problem is about. It may be empty."""
+    summary: str
+    """What is wrong. It can quote users' text."""
+    steps: list[str]
+    """Explanations, and the steps that fix the problem. Commands can be in backticks."""
+    causes: list[FindingReference]
+    """The findings that would explain this one. It is omitted while one of them is reported."""
     detail: str
     """A human-readable description of the problem and its fix."""
 

@@ -39,6 +39,7 @@ from weaveipam.integrations.address_manager import AddressRequest
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition
+from weaveipam.kube.service_status import exhausted_message
 from weaveipam.kube.workqueue import Topic
 
 DRAINING = "AddressDraining"
@@ -555,9 +556,8 @@ class _Decision:
             for ip, role in chain(self._table.in_use.items(), node_addresses, withheld)
             if any(ip in subrange for _, subrange in subranges)
         )
-        message = (
-            f"{names} has no free {family_names} address{next(roles, '')}. Add a range, or delete a Service"
-        )
+        shortage = exhausted_message(map(str, sources), family_names)
+        message = f"{shortage}{next(roles, '')}. Add a range, or delete a Service"
         return WaitError("Exhausted", message, *wait_for)
 
     def _not_ready_error(self, *wait_for: Topic) -> WaitError:

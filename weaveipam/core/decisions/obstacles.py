@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.findings import LEFT_OVER, OWNER_AWAY, Problem
 from weaveipam.core.protocol.messages.voting import Declined, Objection
 from weaveipam.core.protocol.name_pools import describe_address_range
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, short_count, unreachable_causes
@@ -32,8 +32,6 @@ LISTED_IDENTITIES_MAX = 20
 """
 The maximum number of identities in a suggested command. More failures probably mean a network partition.
 """
-OWNER_AWAY, LEFT_OVER = SILENT_KINDS = ("owner-away", "identity-left-over")
-"""The problem kinds for unresponsive identities that own addresses, and for those that own none."""
 
 
 def objection(member: Peer, declined: Declined) -> str:

@@ -18,6 +18,7 @@ from weaveipam import __version__
 from weaveipam.core.gossip.packet_security import PacketSecurity
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import Durability, Effect, Persist, Reply, Report, Restart
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.records import Admitted, Left, Record
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
@@ -27,7 +28,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Release,
     Released,
 )
-from weaveipam.core.protocol.requests.conflicts import Check, GetCheck, Problem
+from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
 from weaveipam.core.protocol.requests.membership import GetLeaveProgress, Leave, LeaveProgress
 from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.core.protocol.requests.settings import GetKeyring, Join, SetKeyring, Setting

@@ -22,10 +22,11 @@ from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
 from weaveipam.core.protocol.decisions import REMOVED_MAX
+from weaveipam.core.protocol.findings import NOT_READY, Problem, without_symptoms
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Query, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import GetAllocations, Lookup
-from weaveipam.core.protocol.requests.conflicts import Check, Conflicts, GetCheck, GetConflicts, Problem
+from weaveipam.core.protocol.requests.conflicts import Check, Conflicts, GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import (
     DecisionProgress,
     GetDecisionProgress,
@@ -50,7 +51,6 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
     Status,
 )
-from weaveipam.core.protocol.symptoms import without_explained
 from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.requests import views
 from weaveipam.core.requests.address_manager import AddressManager
@@ -347,7 +347,7 @@ class Queries:
     def _check(self, now: float, page: PoolPage | None = None) -> Check:
         """Collects all problems that this daemon can detect. `page` limits the pools that are audited."""
         state, why = self._state(now)
-        problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
+        problems = [] if state == "ready" else [Problem(NOT_READY, f"{state}: {why}")]
         if state == "ready":
             problems += quorum_problems(self._decisions.proposer.attendance.quorum(), self._gossip.members)
             problems += self._advisor().problems(unreachable_owners(self._local, self._reachable()))
@@ -362,7 +362,7 @@ class Queries:
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
         ]
         reported = self._local.inspections.network.findings
-        findings = without_explained(reported, (*problems, *reported))
+        findings = without_symptoms(reported, (*problems, *reported))
         return Check((*problems, *conflict_problems(self._conflicts()), *findings))
 
     @property

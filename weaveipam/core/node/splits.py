@@ -16,6 +16,7 @@ from weaveipam.core.node.split_repair import SplitRepair, pools_in_use
 from weaveipam.core.protocol.config_digest import PoolDigestSum, config_digest
 from weaveipam.core.protocol.decisions import ClusterConfig, differences
 from weaveipam.core.protocol.effects import Report, SendMessage, Step
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.messages import Header, Message
 from weaveipam.core.protocol.messages.voting import (
     AdmissionVote,
@@ -26,7 +27,6 @@ from weaveipam.core.protocol.messages.voting import (
     Prepare,
 )
 from weaveipam.core.protocol.name_pools import is_automatic_name
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView

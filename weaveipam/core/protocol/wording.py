@@ -11,6 +11,8 @@ NAMED_MAX = 5
 """The most names that a message lists. It only counts the remaining ones."""
 ROUNDED_FROM = 10**11
 """The smallest count that is shown rounded. It is high enough that IPv4 address counts are always exact."""
+SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
+"""The number of seconds in each unit, by its suffix in a duration."""
 _COMPARED_MAX = 50
 """The most names to compare in detail. Comparing thousands would make a rejection slower than a success."""
 _LENGTH_DIFFERENCE_MAX = 2

@@ -16,13 +16,13 @@ from collections.abc import Collection, Iterable, Sequence
 from ring.address import Range, format_range, meeting, subtract
 from ring.ring import Peer
 from ring.space import largest_block
+from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.keys import OWN_PREFIXES
 from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
-from weaveipam.core.protocol.symptoms import OVERSIZED
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.resolve import AddressQuery
@@ -41,7 +41,11 @@ def why_unavailable(
         why = _why_not_exact(local, query, waiting, reachable)
         if why is not None:
             return why
-    return Refusal(Reason.EXHAUSTED, _why_exhausted(local, query, waiting, reachable))
+    pools = [pool_slice.pool for pool_slice in query.slices]
+    if query.within and _largest_block(query.matching(local.pools)) >= query.size:
+        pools = _covered_pools(local, query)  # a range can be full although its pool is not
+    findings = tuple(Reference(POOL_FULL, pool) for pool in pools)
+    return Refusal(Reason.EXHAUSTED, _why_exhausted(local, query, waiting, reachable), findings=findings)
 
 
 def _why_not_exact(
@@ -88,7 +92,7 @@ def _why_exhausted(
     if largest < query.size:
         return (
             f"{_subject(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the "
-            f"largest one has {largest}. {OVERSIZED}"
+            f"largest one has {largest}. Request a smaller block, or add a larger pool."
         )
     why = _why_unreachable(local, query, reachable) or _why_withheld(local, query)
     if query.size == 1:
@@ -113,8 +117,6 @@ def _why_full(local: LocalState, query: AddressQuery) -> str:
     if not query.within:
         remedy = f"add a range to the definition of {'a' if query.slices[1:] else 'the'} pool."
     verb = _verb(query, "is", "are")
-    # Mention a pool that is full as a result. `check` and the web UI look for this phrase, so that they
-    # report the full pool without also reporting the range.
     also_full = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
     return (
         f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. Release addresses, or {remedy}"

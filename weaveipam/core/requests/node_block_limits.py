@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ring.address import Range, format_range, meeting
+from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Assigned, Pool, RingId
@@ -164,7 +165,7 @@ class NodeBlockLimits:
             f"pool {pool_slice.pool} has no /{length} left for this node: each one belongs to another node, "
             "or its owner is unreachable. Run weaveipam check, or add a range to the pool."
         )
-        return Refusal(Reason.EXHAUSTED, detail)
+        return Refusal(Reason.EXHAUSTED, detail, findings=(Reference(POOL_FULL, pool.name),))
 
     def _why_not_assigned(self, pool: Pool, ring: RingId) -> Refusal:
         """Explains why this node's `podCIDR` has not become its block."""

@@ -17,8 +17,8 @@ from collections.abc import Collection, Iterable
 
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP, NameRecord
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.records import ReplicaMark
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState

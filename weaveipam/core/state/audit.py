@@ -14,9 +14,9 @@ from itertools import chain
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
 from ring.ring import Peer
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.name_pools import size_without_names
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
 from weaveipam.core.protocol.wording import listed
@@ -102,7 +102,7 @@ def _hold_problems(pool: Pool) -> list[Problem]:
         "these addresses. Unless the restore is still running, repeat weaveipam backup restore, or abandon "
         f"it: weaveipam pool change {pool.name} --clear hold"
     )
-    return [Problem("restore-unfinished", detail)]
+    return [Problem("restore-unfinished", detail, pool.name)]
 
 
 def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
@@ -135,7 +135,7 @@ def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
         f"{unused_count} free or cooling and {pool_space.used} in use; the ring and the allocations show "
         f"{owned}, {free}, {_size(allocated)}. This is a bug: {REPORT_BUG}"
     )
-    return [Problem("accounts-wrong", detail)]
+    return [Problem("accounts-wrong", detail, pool_slice.pool)]
 
 
 def _assignable_within(pool_space: PoolSpace, ranges: Sequence[Range]) -> list[Range]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from itertools import groupby
 
 from ring.address import format_range
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keys import SHARED, is_shared
 from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -21,7 +22,6 @@ from weaveipam.core.protocol.requests.conflicts import (
     ForeignRange,
     KeyHolder,
     LentRange,
-    Problem,
     Resolution,
     ResolveConflict,
 )
@@ -58,7 +58,12 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
 
 def conflict_problems(report: Conflicts) -> list[Problem]:
     """Describes the conflicts that need an operator's attention. Foreign addresses are grouped by owner."""
-    problems = [Problem("in-use-twice", describe_conflict(duplicate)) for duplicate in report.duplicates]
+    problems = [
+        Problem(
+            "in-use-twice", describe_conflict(duplicate), format_range(duplicate.ring.family, duplicate.range)
+        )
+        for duplicate in report.duplicates
+    ]
     reported = {(duplicate.ring, duplicate.range) for duplicate in report.duplicates}
     foreign = [
         foreign

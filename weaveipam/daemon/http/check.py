@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from aiohttp import web
 
-from weaveipam.core.decisions.obstacles import OWNER_AWAY, SILENT_KINDS
+from weaveipam.core.protocol.findings import NO_ANSWER, OWNER_AWAY, SILENT_KINDS, without_symptoms
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.conflicts import Check, GetCheck, Problem
-from weaveipam.core.protocol.symptoms import without_explained
-from weaveipam.daemon.findings import NO_ANSWER, Audit, Find, Finding, find_nothing
+from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
+from weaveipam.daemon.findings import Audit, Find, Finding, find_nothing
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply
@@ -49,11 +49,11 @@ def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:
     node's problems about those members, but is reported under the same `kind` as they were. Findings that are
     only symptoms of one of the node's problems are omitted.
     """
-    # `SILENT_KINDS` are the kinds of problems that the node reports for unreachable members.
     kind = next((problem.kind for problem in check.problems if problem.kind in SILENT_KINDS), OWNER_AWAY)
     replaced = SILENT_KINDS if any(finding.kind == NO_ANSWER for finding in findings) else ()
-    cluster_problems = (
-        Problem(kind if finding.kind == NO_ANSWER else finding.kind, finding.detail) for finding in findings
-    )
+    cluster_problems = [
+        replace(finding.problem, kind=kind) if finding.kind == NO_ANSWER else finding.problem
+        for finding in findings
+    ]
     own_problems = [problem for problem in check.problems if problem.kind not in replaced]
-    return Check((*without_explained(cluster_problems, own_problems), *own_problems))
+    return Check((*without_symptoms(cluster_problems, own_problems), *own_problems))

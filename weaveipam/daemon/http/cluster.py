@@ -18,6 +18,7 @@ from aiohttp import web
 from ring.address import Family, format_address
 from ring.ring import Peer
 from weaveipam.client import responses
+from weaveipam.client.cluster_problems import combine, problem_document
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.history import ENDED_MAX, FOREVER, GetHistory, History
@@ -33,7 +34,14 @@ from weaveipam.core.protocol.requests.remote import (
     Refused,
     SilentMember,
 )
-from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
+from weaveipam.core.protocol.requests.status import (
+    GetMembers,
+    GetServicePools,
+    GetStatus,
+    MemberList,
+    ServicePools,
+    Status,
+)
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Find, Finding, audit_nothing
 from weaveipam.daemon.http import schema
@@ -165,12 +173,7 @@ class _Handlers:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
         local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self._ask_members(AskMembers(GetReport(), wait_s=params["wait"]))
-        owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
-        for response in replies.responses:
-            if isinstance(response.response, MemberReport):
-                for count in response.response.counts:
-                    owners.setdefault((count.pool, count.family), []).append((response.peer, count))
-                await yield_to_clients()
+        owners = await _counts_by_pool(replies)
         return long_reply(
             local.counts,
             lambda chunk: [
@@ -220,12 +223,24 @@ class _Handlers:
             for response in replies.responses
             if isinstance(report := response.response, MemberReport)
         ]
-        documents = [*map(_finding_to_json, findings)]
-        return as_json(
-            responses.ClusterCheck(
-                members=members, unanswered=unanswered_members(replies), findings=documents
-            )
+        document = responses.ClusterCheck(
+            members=members,
+            unanswered=unanswered_members(replies),
+            findings=[*map(_finding_to_json, findings)],
         )
+        me = (await expect_response(self.ask, GetStatus(()), Status)).peer
+        for_services = await expect_response(self.ask, GetServicePools(with_groups=True), ServicePools)
+        names = {pool.name for pool in for_services.pools}
+        problems = combine(document, me.name, await self._pools_without_free_addresses(replies), names)
+        return as_json({**document, "problems": [problem.document() for problem in problems]})
+
+    async def _pools_without_free_addresses(self, replies: MemberResponses) -> list[responses.ClusterPool]:
+        local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
+        owners = await _counts_by_pool(replies)
+        shares = ((total, owners.get((total.pool, total.family), [])) for total in local.counts)
+        return [
+            _pool_document(total, own) for total, own in shares if not any(count.free for _, count in own)
+        ]
 
     async def _choose_peers(
         self, node: str | None, *, everywhere: bool
@@ -365,6 +380,17 @@ def _history_document(
     }
 
 
+async def _counts_by_pool(replies: MemberResponses) -> dict[tuple[str, Family], list[tuple[Peer, PoolCount]]]:
+    """Returns each member's share of each pool and family."""
+    owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
+    for response in replies.responses:
+        if isinstance(response.response, MemberReport):
+            for count in response.response.counts:
+                owners.setdefault((count.pool, count.family), []).append((response.peer, count))
+            await yield_to_clients()
+    return owners
+
+
 def _pool_document(total: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -> responses.ClusterPool:
     """Returns the usage of a pool in one family, in total and for each member that has responded."""
     owned = sum(count.owned for _, count in owners)
@@ -398,10 +424,9 @@ def _pool_document(total: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -
 
 def _finding_to_json(finding: Finding) -> responses.KubernetesFinding:
     return {
-        "kind": finding.kind,
+        **problem_document(finding.problem),
         "cure": finding.cure,
         "cause": finding.cause,
-        "detail": finding.detail,
         "nodes": list(finding.nodes),
         "services": list(finding.services),
     }
@@ -418,7 +443,7 @@ def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> r
         "keys": list(report.keys),
         "options": dict(report.options),
         "routes": dict(report.network.settings) if report.network is not None else {},
-        "problems": [{"kind": problem.kind, "detail": problem.detail} for problem in report.problems],
+        "problems": [*map(problem_document, report.problems)],
     }
     if has_probes:
         document["probing"], document["probes"] = _probe_results(report)

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from itertools import chain, repeat
 
 from aiohttp import web
 
+from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.file_formats import parse_body
-from weaveipam.core.protocol.requests.conflicts import Problem
-from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED
+from weaveipam.core.protocol.findings import OBJECT_UNSERVED, Problem
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -32,9 +33,12 @@ class ControllerReport:
         self._objects = 0
         self._expires_at = 0.0
 
-    def replace(self, details: Sequence[str], objects: int) -> None:
-        """Replaces the findings, and the number of objects that they cover."""
-        self._problems = tuple(Problem(OBJECT_UNSERVED, detail) for detail in details)
+    def replace(self, details: Sequence[str], objects: int, subjects: Sequence[str] = ()) -> None:
+        """Replaces the findings, and the number of objects that they cover. `subjects` may be shorter."""
+        padded = chain(subjects, repeat(""))
+        self._problems = tuple(
+            Problem(OBJECT_UNSERVED, detail, next(padded), advice="") for detail in details
+        )
         self._objects = objects
         self._expires_at = self._clock() + TTL_S
 
@@ -52,7 +56,7 @@ def routes(report: ControllerReport) -> list[web.RouteDef]:
 
     async def replace(request: web.Request, _query: Fields) -> web.Response:
         fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))
-        report.replace(fields["problems"], fields["objects"])
-        return as_json([{"kind": problem.kind, "detail": problem.detail} for problem in report.problems()])
+        report.replace(fields["problems"], fields["objects"], fields["subjects"])
+        return as_json([*map(problem_document, report.problems())])
 
     return routes_of(report_unserved=replace)

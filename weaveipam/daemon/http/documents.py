@@ -16,6 +16,7 @@ from typing import Any, Final, TypeAlias, assert_never, cast
 from ring.address import Range, format_address, format_range, subtract
 from ring.ring import Peer, Run
 from weaveipam.client import responses
+from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.pool_holds import hold_of
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.range_drafts import written_of
@@ -106,7 +107,7 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
         case Keyring(keys):
             return [responses.Key(id=key.id, used=key.used, members=list(key.members)) for key in keys]
         case Check(problems):
-            return [responses.Problem(kind=item.kind, detail=item.detail) for item in problems]
+            return [*map(problem_document, problems)]
         case RingView():
             return [_run(response.ring, run) for whole in response.runs for run in _without_names(whole)]
         case PoolChanged(pool):

@@ -7,8 +7,9 @@ from collections.abc import Callable, Mapping
 
 from aiohttp import web
 
+from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.file_formats import parse_body
-from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
@@ -39,6 +40,6 @@ def routes(report: NetBoxReport) -> list[web.RouteDef]:
     async def replace(request: web.Request, _query: Fields) -> web.Response:
         fields = schema.NETBOX_REPORT.fields(parse_body(await request.read()))
         report.replace(dict(fields["problems"]), fields["ttl"])
-        return as_json([{"kind": problem.kind, "detail": problem.detail} for problem in report.problems()])
+        return as_json([*map(problem_document, report.problems())])
 
     return routes_of(report_netbox=replace)

@@ -12,6 +12,7 @@ from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address, parse_range
 from weaveipam.config.pool_settings import NAME, name_problem
+from weaveipam.core.protocol.findings import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     GetAllocations,
@@ -22,7 +23,6 @@ from weaveipam.core.protocol.requests.allocation import (
 )
 from weaveipam.core.protocol.requests.conflicts import ResolveConflict
 from weaveipam.core.protocol.requests.membership import RemovePeers, ReplaceElectors
-from weaveipam.core.protocol.symptoms import DETAIL_CHARACTERS_MAX, FINDINGS_MAX
 from weaveipam.core.protocol.values import (
     ADDRESSES_MAX,
     DEFAULT_NETWORK,
@@ -263,6 +263,7 @@ CONTROLLER_REPORT = Body(
     "ControllerReport",
     {
         "problems": names("The text of each finding.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX + 1).required(),
+        "subjects": names("The object that each finding is about.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX),
         "objects": number("The number of objects that the controller cannot serve.", 0, 2**31 - 1).required(),
     },
 )

@@ -15,7 +15,7 @@ from contextlib import suppress
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
-from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.routing.state import read_state
 
 KIND = "node-address-in-pool"
@@ -41,5 +41,5 @@ def addresses_in_pools(reported: Iterable[str], own: str, socket: Path) -> list[
     for text in others:
         with suppress(ValueError):  # a host name instead of an address
             if any(ip_address(text) in prefix for prefix in prefixes):
-                problems.append(Problem(KIND, _DETAIL.format(address=text, own=own)))
+                problems.append(Problem(KIND, _DETAIL.format(address=text, own=own), text))
     return problems

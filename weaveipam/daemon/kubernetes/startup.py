@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.daemon.advertise import AdvertisedEndpoint
 from weaveipam.daemon.findings import Audit, Find, audit_nothing, find_nothing
 from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes

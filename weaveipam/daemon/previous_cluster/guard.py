@@ -21,8 +21,8 @@ from typing import TypeAlias
 
 from ring.address import Range, format_range, meeting, parse_range, subtract, union
 from weaveipam.config.pool_holds import hold_of, join_ranges, ranges_per_part, with_hold
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool, RingId, by_ring

@@ -22,27 +22,21 @@ export function quorumOf({members = [], electors = []}) {
 
 export function sentences(model) {
   const {members = [], decisions, counts = [], pools = [], check, unanswered = []} = model;
-  const findings = check?.findings ?? [];
+  const {findings = [], problems = []} = check ?? {};
   const explained = new Set(findings.filter(({kind}) => kind === "no-answer").flatMap(({nodes}) => nodes));
-  const isTold = members.some(isSilent) || unanswered.some(member => member.earlier) || explained.size > 0;
-  const quorum = quorumOf(model),
-    usage = fills(counts, pools, findings);
-  const isRepeat = ({kind, detail}) =>
-    TOLD.includes(kind) ||
-    (kind === "identity-left-over" && isTold) ||
-    (kind === "no-quorum" && quorum?.isLost) ||
-    (kind === "requests-refused" && usage.some(({full}) => full && detail.includes(`pool ${full} is full`)));
+  const quorum = quorumOf(model);
+  // The members and the quorum are read more often than the problems, so they have their own sentences.
+  const isShown = ({kind, nodes}) =>
+    kind === "no-answer" ? nodes.some(node => explained.has(node)) : !TOLD.includes(kind);
   return [
     ...lostQuorum(quorum),
     ...removals(decisions, members),
     ...silences(members, decisions, unanswered, explained),
-    ...findings.map(finding),
+    ...reported(problems.filter(isShown)),
     ...earlierIdentities(unanswered.filter(member => !explained.has(member.name))),
     ...states(check?.members ?? []),
-    ...usage,
+    ...fills(counts, pools, problems),
     ...refusals(members, unanswered),
-    ...differences(check?.members ?? []),
-    ...problems(check?.members ?? [], isRepeat),
   ]
     .sort((a, b) => LEVELS.indexOf(a.level) - LEVELS.indexOf(b.level))
     .map(withoutRepeatedAdvice)
@@ -70,18 +64,6 @@ function withoutRepeatedAdvice(sentence, place, all) {
 }
 
 const LEVELS = ["bad", "warn", "news"];
-
-// What the daemon has found in Kubernetes. Only the cure has commands: the cause can quote users.
-function finding({kind, cure, cause}) {
-  const [text, more] = headline(cause);
-  return {level: kind === "kubernetes-unchecked" ? "warn" : "bad", text, more, cure};
-}
-
-// Splits a text into its first sentence and the rest.
-function headline(whole) {
-  const [, first, rest = ""] = whole.match(/^(.*?\.)(?: (.*))?$/s) ?? [null, whole];
-  return [ended(first), rest];
-}
 
 function removals(decisions, members) {
   const closed = decisions?.closed ?? [],
@@ -209,13 +191,9 @@ export function grouped(items, keyOf) {
   return found;
 }
 
-function isForServices({definition}) {
-  return definition?.services || definition?.labels?.["weaveipam.io/managed-by"] === "services";
-}
-
-function fills(counts, pools, findings) {
+function fills(counts, pools, problems) {
   const off = new Set(pools.filter(pool => pool.disabled).map(pool => pool.name)),
-    forServices = new Set(pools.filter(isForServices).map(pool => pool.name)),
+    reportedFull = new Set(problems.filter(({kind}) => kind === "pool-full").map(({subject}) => subject)),
     told = [],
     nearly = [];
   for (const pool of counts) {
@@ -229,15 +207,7 @@ function fills(counts, pools, findings) {
             ` ${pool.used === 1 ? "is" : "are"} still in use.`,
         });
     } else if (pool.size && !pool.free) {
-      if (findings.some(({cause}) => cause.includes(`pool ${pool.name} has no free IPv${pool.family}`))) continue;
-      const mayBeFull = (forServices.has(pool.name) || pool.size === 1) && !pool.unreachable;
-      told.push({
-        level: mayBeFull ? "news" : "bad",
-        full: !mayBeFull && pool.name,
-        text: `${name} has no free address.`,
-        more: pool.unreachable ? `Unreachable nodes own ${count(pool.unreachable)} of its addresses.` : "",
-        cure: mayBeFull || pool.unreachable ? "" : "Release addresses, or add a range to the pool.",
-      });
+      if (!reportedFull.has(pool.name)) told.push({level: "news", text: `${name} has no free address.`});
     } else if (pool.used >= FULL * pool.size) {
       nearly.push({
         name: pool.name,
@@ -262,48 +232,21 @@ function refusals(members, unanswered) {
   ];
 }
 
-function differences(members) {
-  const told = [];
-  const versions = grouped(members, member => member.version);
-  if (versions.size > 1) {
-    const parts = [...versions].sort().map(([version, some]) => `${version} (${count(some.length)})`);
-    told.push({level: "news", text: `Members run different versions: ${names(parts, 5)}.`});
-  }
-  const keys = grouped(members, member => member.keys[0] ?? "none");
-  if (keys.size > 1) {
-    const parts = [...keys].sort().map(([key, some]) => `${key} (${count(some.length)})`);
-    told.push({level: "warn", text: `Members use different encryption keys: ${names(parts, 5)}.`});
-  }
-  for (const key of new Set(members.flatMap(member => Object.keys(member.routes ?? {})))) {
-    const values = grouped(
-      members.filter(member => member.routes?.[key]),
-      member => member.routes[key],
-    );
-    const parts = [...values].sort().map(([value, some]) => `${value} (${count(some.length)})`);
-    if (values.size > 1)
-      told.push({level: "bad", text: `Nodes differ in routes.${key}: ${names(parts, 5)}.`});
-  }
-  return told;
-}
-
 const TOLD = ["not-ready", "owner-away", "no-quorum"]; // kinds that other sentences are about
-
+const LEVEL_OF = {critical: "bad", warning: "warn", info: "news"};
 const OF_A_KIND = 3; // each node of a large cluster can have its own sentence
 
-function problems(members, isRepeat) {
-  const all = members.flatMap(member => member.problems.map(problem => ({...problem, by: member.name})));
-  const kinds = grouped(
-    all.filter(problem => !isRepeat(problem)),
-    problem => problem.kind,
-  );
-  return [...kinds.values()].flatMap(alike => {
-    const details = [...grouped(alike, problem => problem.detail)];
-    const told = details.slice(0, OF_A_KIND).map(([detail, some]) => {
-      const [text, steps] = headline(ended(detail));
-      return {level: "bad", text, more: `${steps} Reported by ${names(some.map(({by}) => by))}.`.trim()};
-    });
-    const rest = details.length - told.length;
-    if (rest) told.at(-1).more += ` \`weaveipam check --all\` shows ${count(rest)} more like this.`;
+// Only the steps have commands, because the summary can quote users.
+function reported(problems) {
+  return [...grouped(problems, ({kind}) => kind).values()].flatMap(alike => {
+    const told = alike.slice(0, OF_A_KIND).map(({severity, summary, steps, nodes}) => ({
+      level: LEVEL_OF[severity] ?? "bad",
+      text: ended(summary),
+      more: nodes.length ? `${nodes.length === 1 ? "Node" : "Nodes"}: ${names(nodes)}.` : "",
+      cure: steps.join(" "),
+    }));
+    const rest = alike.length - told.length;
+    if (rest) told.at(-1).more += ` weaveipam check --all shows ${count(rest)} more like this.`;
     return told;
   });
 }

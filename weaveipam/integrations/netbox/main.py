@@ -19,9 +19,9 @@ from collections.abc import Awaitable, Callable
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.reports import Report
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox.client import NetBox
 from weaveipam.integrations.netbox.entries import Discrepancy

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.internal_client import InternalClient
-from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.integrations.netbox.entries import Discrepancy
 
 FAILED = "failed"

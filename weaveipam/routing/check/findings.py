@@ -30,20 +30,24 @@ class Finding(NamedTuple):
     """The name of the event."""
     detail: str
     """The cause and the remedy."""
+    subject: str = ""
+    """The address or pool that the event refers to, if any."""
 
 
 def findings_of(standing: Iterable[Report]) -> list[Finding]:
     """Returns the sorted findings for `standing`, the reports of problems that are still unresolved."""
-    details: dict[str, set[str]] = {}
+    details: dict[str, dict[str, str]] = {}
     for report in standing:
         if report.level >= (Level.ERROR if report.event in HARMLESS else Level.WARNING):
-            details.setdefault(report.event, set()).add(_detail(report))
+            fields = dict(report.fields)
+            subject = str(fields.get("address") or fields.get("pool") or "")
+            details.setdefault(report.event, {})[_detail(report)] = subject
     findings = []
     for kind, texts in sorted(details.items()):
-        shown = sorted(texts)[:PER_KIND_MAX]
-        if len(texts) > len(shown):
-            shown[-1] += f". The log of weaveipam routes has {len(texts) - len(shown)} more like this"
-        findings += [Finding(kind, detail) for detail in shown]
+        findings += [Finding(kind, *entry) for entry in sorted(texts.items())[:PER_KIND_MAX]]
+        if (omitted := len(texts) - PER_KIND_MAX) > 0:
+            more = f". The log of weaveipam routes has {omitted} more like this"
+            findings[-1] = findings[-1]._replace(detail=findings[-1].detail + more)
     return findings
 
 

@@ -100,8 +100,10 @@ class HostInspector:
         reports = [
             report for report in self._log.standing() if is_relevant(report, self._config.pools, routed)
         ]
+        findings = findings_of(reports)
         return {
-            "findings": findings_of(reports),
+            "findings": [(finding.kind, finding.detail) for finding in findings],
+            "subjects": [finding.subject for finding in findings],  # COMPAT(0.5.0, running): it expects pairs
             "settings": self._settings(),
             "addresses": addresses,
             "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._results],

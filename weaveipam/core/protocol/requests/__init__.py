@@ -8,10 +8,11 @@ API.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from weaveipam.core.protocol.decisions import RecordPage
+from weaveipam.core.protocol.findings import Reference
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.refusals import Reason as Reason
 from weaveipam.core.protocol.requests import (
@@ -82,6 +83,8 @@ class Refusal:
     cause: Cause | None = None
     subject: str = ""
     """The member, address or pool that `cause` refers to."""
+    findings: tuple[Reference, ...] = field(default=(), compare=False)
+    """The findings that would explain this refusal, such as `pool-full` for its pool."""
 
 
 Response: TypeAlias = (

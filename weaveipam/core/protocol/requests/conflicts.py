@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from weaveipam.core.protocol.marks import Sentence
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 
 
@@ -119,16 +119,6 @@ class Resolution:
 
     detail: str
     """One sentence that describes the current state of the range."""
-
-
-@dataclass(frozen=True, slots=True)
-class Problem:
-    """A finding of `weaveipam check` that needs attention."""
-
-    kind: str
-    """A stable kebab-case name."""
-    detail: Sentence
-    """One sentence that explains what is wrong and what to do."""
 
 
 @dataclass(frozen=True, slots=True)

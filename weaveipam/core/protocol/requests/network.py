@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from ring.address import Family
-from weaveipam.core.protocol.requests.conflicts import Problem
+from weaveipam.core.protocol.findings import Problem
 
 
 class Depth(IntEnum):

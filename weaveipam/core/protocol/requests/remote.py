@@ -15,9 +15,9 @@ from ring.address import Family, Range
 from ring.limits import Between, Count
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import RecordPage
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.marks import Sentence, Since
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
-from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.requests.pledges import GetPledge, Pledge

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from weaveipam.client.responses import Announcement
-from weaveipam.core.protocol.symptoms import FINDINGS_MAX, SERVICE_UNANNOUNCED
+from weaveipam.core.protocol.findings import FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
-from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
+from weaveipam.daemon.kubernetes.services.outages import ROUTES_PROCESS, AnnouncementState
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.service_status import announced_by, is_announced
 
@@ -34,14 +34,29 @@ async def announcement_findings(client: Client, announcing: AnnouncementState) -
 
 def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
     """Returns one finding for each reason, starting with the reason that affects the most Services."""
-    by_reason: dict[str, set[str]] = {}
+    by_reason: dict[str, list[Announcement]] = {}
     for entry in outages:
-        by_reason.setdefault(entry["why"], set()).update(entry["services"])
-    groups = sorted(by_reason.items(), key=lambda group: len(group[1]), reverse=True)
-    if rest := {name for _, names in groups[FINDINGS_MAX:] for name in names}:
-        groups[FINDINGS_MAX:] = [("there are various reasons", rest)]
+        by_reason.setdefault(entry["why"], []).append(entry)
+    groups = sorted(by_reason.items(), key=lambda group: len(_services(group[1])), reverse=True)
     cure = "Run `weaveipam announcements` to see each address."
-    return [_finding(sorted(names), why, cure) for why, names in groups]
+    findings = [
+        _finding(_services(entries), why, cure)._replace(causes=_causes(why, entries))
+        for why, entries in groups[:FINDINGS_MAX]
+    ]
+    if rest := [entry for _, entries in groups[FINDINGS_MAX:] for entry in entries]:
+        findings.append(_finding(_services(rest), "there are various reasons", cure))
+    return findings
+
+
+def _services(entries: Sequence[Announcement]) -> list[str]:
+    return sorted({name for entry in entries for name in entry["services"]})
+
+
+def _causes(why: str, entries: Sequence[Announcement]) -> tuple[Reference, ...]:
+    """Returns the findings of `weaveipam routes` that would describe the same outage."""
+    if why.startswith(ROUTES_PROCESS):
+        return (Reference("routes-stopped"),)
+    return tuple(Reference("address-not-announced", entry["address"]) for entry in entries)
 
 
 async def _unwatched_findings(client: Client) -> list[Finding]:

@@ -12,10 +12,10 @@ import shlex
 from collections.abc import Awaitable, Iterator
 from typing import NamedTuple, TypeVar
 
-from weaveipam.core.protocol.symptoms import SERVICE_UNANNOUNCED
+from weaveipam.core.protocol.findings import NO_ANSWER, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.findings import NO_ANSWER, Finding
+from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, ControllerState, read_controller

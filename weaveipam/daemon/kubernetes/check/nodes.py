@@ -13,8 +13,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
+from weaveipam.core.protocol.findings import NO_ANSWER
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
-from weaveipam.daemon.findings import NO_ANSWER, Finding
+from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.pods import Phase, PodState, advice, read_pods
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client

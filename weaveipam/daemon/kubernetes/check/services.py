@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
@@ -16,7 +17,14 @@ from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_classes import CLASSES, served_classes
-from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, LOAD_BALANCERS, SERVICES, SETTINGS
+from weaveipam.kube.service_status import (
+    ASSIGNED,
+    FOREIGN_STATUS,
+    LOAD_BALANCERS,
+    SERVICES,
+    SETTINGS,
+    exhausted_pools,
+)
 
 CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
 REASONS_MAX = 5
@@ -125,7 +133,9 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[Finding]:
     for group in groups[:REASONS_MAX]:
         cure = _CURES.get(group[0].reason, _OTHER_CURE)
         message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
-        yield Finding(PENDING, f"{cure}.", f"{_describe_pending(group)}: {message}", services=_names(group))
+        causes = tuple(Reference(POOL_FULL, pool) for pool in exhausted_pools(group[0].message))
+        cause = f"{_describe_pending(group)}: {message}"
+        yield Finding(PENDING, f"{cure}.", cause, services=_names(group), causes=causes)
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
         cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
         yield Finding(PENDING, cure, f"{_describe_pending(rest)}.", services=_names(rest))

@@ -8,6 +8,9 @@ from typing import NamedTuple
 from weaveipam.client.documents import OUTAGE_S
 from weaveipam.client.responses import Announcement
 
+ROUTES_PROCESS = "weaveipam routes"
+"""The start of each reason for an outage that a stopped routes process causes."""
+
 
 class AnnouncementState(NamedTuple):
     """What one daemon knows about the announcements of the whole cluster."""

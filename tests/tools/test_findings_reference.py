@@ -1,0 +1,36 @@
+"""The reference of findings is current, and has every kind that the sources report."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tools.cli_reference import regenerate
+from tools.findings_reference import MARKER, PAGE, reference
+from weaveipam.core.protocol.finding_kinds import KINDS
+from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS as KUBERNETES_KINDS
+from weaveipam.routing.check.findings import HARMLESS
+
+SOURCES = PAGE.parents[2] / "weaveipam"
+
+
+def test_the_page_is_current() -> None:
+    """`make generate` would not change the page."""
+    assert regenerate(PAGE, MARKER, reference(), check=True) is None
+
+
+@pytest.mark.sources
+def test_every_reported_kind_is_listed() -> None:
+    """A kind that is missing would have the wrong area and severity, and no description."""
+
+    def kinds(pattern: str, *packages: str) -> set[str]:
+        files = (file for package in packages for file in (SOURCES / package).rglob("*.py"))
+        return {kind for file in files for kind in re.findall(pattern, file.read_text())}
+
+    problems = kinds(r'Problem\(\s*"([a-z-]+)"', "core", "daemon", "cli")
+    events = (
+        kinds(r'Report\.(?:warning|error)\(\s*"([a-z-]+)"', "routing") - HARMLESS - {"findings-not-served"}
+    )
+
+    assert set() == {*problems, *events, *KUBERNETES_KINDS}.difference(KINDS)

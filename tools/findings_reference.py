@@ -1,0 +1,53 @@
+"""
+Generates the tables in docs/reference/findings.md from the catalogue of findings.
+
+`make generate` runs it. With `--check` it changes nothing, and fails if the page is out of date.
+"""
+
+from __future__ import annotations
+
+import sys
+import tomllib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from tools.cli_reference import regenerate
+from weaveipam.core.protocol.finding_kinds import KINDS, Area
+
+PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "findings.md"
+MEANINGS = Path(__file__).with_name("finding_meanings.toml")
+MARKER = "<!-- `make generate` writes the rest of this page from the catalogue of findings. -->\n"
+SECTIONS: Mapping[Area, tuple[str, str]] = {
+    "cluster": ("Cluster and pools", "The daemons find these in their own state, or by comparing it."),
+    "data": ("Data loss", "These are reported until you acknowledge them, as each finding describes."),
+    "network": (
+        "Network",
+        "`weaveipam routes` [inspects its host](../routes.md#findings) for these every minute.",
+    ),
+    "kubernetes": (
+        "Kubernetes",
+        "A daemon that runs with `--kubernetes` [queries the API server](cli.md#check-kubernetes) for these.",
+    ),
+    "netbox": ("NetBox", "`weaveipam netbox sync` reports these to the daemon on its node."),
+}
+"""The heading and the introduction of each area."""
+
+
+def reference() -> Iterator[str]:
+    """Yields the headings, paragraphs and tables of the page."""
+    meanings = tomllib.loads(MEANINGS.read_text())
+    if unmatched := sorted(meanings.keys() ^ KINDS.keys()):
+        sys.exit(f"{MEANINGS} and finding_kinds.py must list the same kinds, but differ in {unmatched}")
+    for area, (heading, introduction) in SECTIONS.items():
+        yield f"## {heading}"
+        yield f"The area is `{area}`. {introduction}"
+        rows = (
+            f"| `{name}` | {KINDS[name].severity} | {meaning} |"
+            for name, meaning in meanings.items()
+            if KINDS[name].area == area
+        )
+        yield "\n".join(("| Kind | Severity | Meaning |", "| --- | --- | --- |", *rows))
+
+
+if __name__ == "__main__":
+    sys.exit(regenerate(PAGE, MARKER, reference(), check="--check" in sys.argv[1:]))

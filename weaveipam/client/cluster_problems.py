@@ -1,0 +1,239 @@
+"""
+Combines the reports of all members into one list of problems, in which each cause appears once.
+
+The daemon that serves `/v1/cluster/check` does this, and clients display the result. Some problems become
+visible only here, such as a full pool, or members that run different releases.
+
+The input is the response of that route without its `problems`, so that the command line can also complete the
+responses of earlier releases. A *silent* member is one that did not respond.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from weaveipam.client.silent_members import advice_for, names_of, short_names
+from weaveipam.core.protocol.finding_kinds import classify
+from weaveipam.core.protocol.findings import (
+    NO_ANSWER,
+    NOT_READY,
+    POOL_FULL,
+    REQUESTS_REFUSED,
+    SILENT_KINDS,
+    Problem,
+    Reference,
+    without_symptoms,
+)
+
+if TYPE_CHECKING:  # slow to import, and commands do not need it
+    from weaveipam.client import responses
+
+Document = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterProblem(Problem):
+    """A problem, with the nodes and Services that it affects."""
+
+    nodes: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    """The Services that are pending or unannounced because of the problem, each as `NAMESPACE/NAME`."""
+
+    @classmethod
+    def of(cls, document: Document, nodes: Iterable[str] = ()) -> ClusterProblem:
+        """Converts a problem or a Kubernetes finding from the HTTP API of any release."""
+        advice = " ".join(document["steps"]) if "steps" in document else document.get("cure")
+        return cls(
+            document["kind"],
+            document["detail"],
+            document.get("subject", ""),
+            tuple(Reference(**cause) for cause in document.get("causes", ())),
+            advice,
+            (*document.get("nodes", ()), *nodes),
+            tuple(document.get("services", ())),
+        )
+
+    def document(self) -> responses.ClusterProblem:
+        """Returns the problem as the HTTP API and `weaveipam check` show it."""
+        return {**problem_document(self), "nodes": [*self.nodes], "services": [*self.services]}
+
+
+def problem_document(problem: Problem) -> responses.Problem:
+    """Returns a problem as the HTTP API shows it."""
+    return {
+        "kind": problem.kind,
+        "detail": problem.detail,
+        "severity": classify(problem.kind).severity,
+        "subject": problem.subject,
+        "summary": problem.summary,
+        "steps": problem.steps,
+        "causes": [{"kind": kind, "subject": subject} for kind, subject in problem.causes],
+    }
+
+
+def combine(
+    check: Document, local_name: str, pools: Iterable[Document] = (), for_services: Collection[str] = ()
+) -> list[ClusterProblem]:
+    """
+    Returns the problems of the whole cluster.
+
+    Args:
+        check: The members' reports, and the findings about Kubernetes.
+        local_name: The daemon that has collected them.
+        pools: The cluster-wide usage of the pools, as `/v1/cluster/pools` shows it. Those with free addresses
+            may be omitted.
+        for_services: The names of the Service pools.
+    """
+    # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
+    problems = [*map(ClusterProblem.of, check.get("findings", ()))]
+    if all(problem.kind != NO_ANSWER for problem in problems):
+        problems += _summarize_silent_reports(local_name, check)
+    problems += silent_problems(check["unanswered"], problems)
+    problems += _merge_reports(check["members"])
+    problems += _differences(check["members"])
+    problems += [*_full_pools(pools, for_services, problems)]
+    # A daemon that is not ready explains only its own rejections, and has already omitted those.
+    return without_symptoms(problems, (problem for problem in problems if problem.kind != NOT_READY))
+
+
+def _merge_reports(members: Iterable[Document]) -> Iterator[ClusterProblem]:
+    """Yields the members' problems, with one entry for all nodes that report the same."""
+    groups: dict[tuple[str, str], tuple[Document, list[str]]] = {}
+    for member in members:
+        for report in member["problems"]:
+            # The text of `requests-refused` has each node's own count and example.
+            same = (report["kind"] == REQUESTS_REFUSED and report.get("subject")) or report["detail"]
+            if report["kind"] not in SILENT_KINDS:
+                groups.setdefault((report["kind"], same), (report, []))[1].append(member["name"])
+    for report, nodes in groups.values():
+        problem = ClusterProblem.of(report, nodes)
+        if problem.kind == REQUESTS_REFUSED and nodes[1:]:
+            problem = replace(problem, detail=f"{problem.detail} The count is that of {nodes[0]}.")
+        yield problem
+
+
+def _summarize_silent_reports(local_name: str, check: Document) -> Iterator[ClusterProblem]:
+    """Yields at most one problem that replaces all members' reports about silent members."""
+    reports = {
+        member["name"]: ClusterProblem.of(report)
+        for member in check["members"]
+        for report in reversed(member["problems"])
+        if report["kind"] in SILENT_KINDS
+    }
+    dead = tuple(dict.fromkeys(member["name"] for member in check["unanswered"] if member.get("advice")))
+    if dead:
+        # COMPAT(0.2.0, stored): a support bundle without `findings` has a separate problem for each owner and
+        # ring, so none of them can serve as the summary.
+        if local_name in reports and "findings" in check:
+            yield replace(reports[local_name], kind=NO_ANSWER, nodes=dead)
+    elif local_name in reports:
+        yield replace(reports[local_name], nodes=tuple(reports))
+    elif reports and not check["unanswered"]:
+        names = short_names(list(reports))
+        detail = (
+            f"Some members do not respond to {names}, although they all respond to this daemon. "
+            f"Run weaveipam members on {names} to see which ones. "
+            "If the problem lasts more than a minute, check the network between those nodes."
+        )
+        yield ClusterProblem(next(iter(reports.values())).kind, detail, nodes=tuple(reports))
+
+
+def silent_problems(unanswered: Iterable[Document], others: Iterable[ClusterProblem]) -> list[ClusterProblem]:
+    """Returns a problem for each group of silent members with the same advice, unless `others` names them."""
+    covered = {name for problem in others if problem.kind == NO_ANSWER for name in problem.nodes}
+    by_advice: dict[str, list[Document]] = {}
+    for member in unanswered:
+        if member["name"] not in covered:
+            by_advice.setdefault(_advice(member), []).append(member)
+    return [
+        ClusterProblem(
+            NO_ANSWER,
+            f"No response from {names_of(members)}.{advice}",
+            nodes=tuple(dict.fromkeys(member["name"] for member in members)),
+        )
+        for advice, members in by_advice.items()
+    ]
+
+
+def _advice(member: Document) -> str:
+    """Returns the advice about a silent member, with a leading space, or "" if there is none."""
+    if member["state"] == "alive":
+        return " If it runs an older release, upgrade it. Otherwise, check its log."
+    if member["state"] == "suspect":
+        return " Check its log."
+    if member["seconds_in_state"] is None:
+        return ""
+    # The advice ends with a command, so it gets no final period.
+    steps = advice_for([member]).split("; ")
+    return " " + ". ".join(step[0].upper() + step[1:] for step in steps)
+
+
+def _differences(members: Sequence[Document]) -> Iterator[ClusterProblem]:
+    """Yields a problem for each setting that should be the same on all members, but is not."""
+    yield from _compare(members, "version", lambda it: it["version"], "Run the same release on all nodes.")
+    for option in sorted({option for member in members for option in member["options"]}):
+        advice = f"Start all daemons with the same --{option.replace('_', '-')}."
+        yield from _compare(members, option, lambda it, name=option: it["options"].get(name), advice)
+    advice = "Configure the same encryption keys on all daemons: see `weaveipam keyring --help`."
+    yield from _compare(members, "keys", lambda it: ",".join(it["keys"]), advice)
+    for key in sorted({key for member in members for key in member.get("routes", ())}):
+        with_key = [member for member in members if key in member.get("routes", ())]
+        advice = f"Set the same {key} in [routes] on all nodes."
+        yield from _compare(with_key, f"routes.{key}", lambda it, name=key: it["routes"][name], advice)
+
+
+def _compare(
+    members: Sequence[Document], setting: str, value: Callable[..., object], advice: str
+) -> Iterator[ClusterProblem]:
+    """
+    Yields a problem if `value(member)` differs between members. `setting` names the compared setting.
+
+    The affected nodes are those that do not have the most common value.
+    """
+    names: dict[str, list[str]] = {}
+    for member in members:
+        names.setdefault(str(value(member)), []).append(member["name"])
+    if len(names) > 1:
+        groups = sorted(names.items(), key=lambda group: -len(group[1]))
+        summary = "; ".join(f"{text} on {short_names(nodes)}" for text, nodes in groups)
+        yield ClusterProblem(
+            f"different-{setting.replace('_', '-').replace('.', '-')}",
+            f"The members differ in {setting}: {summary}. {advice}",
+            setting,
+            nodes=tuple(name for _, others in groups[1:] for name in others),
+        )
+
+
+def _full_pools(
+    pools: Iterable[Document], for_services: Collection[str], others: Sequence[ClusterProblem]
+) -> Iterator[ClusterProblem]:
+    """
+    Yields a problem for each pool that has no free address, with the Services in `others` that wait for it.
+
+    Service pools and single-address pools are often meant to be full. They are reported only if a Service is
+    waiting, or if some of their addresses belong to unreachable members.
+    """
+    for pool in pools:
+        # Internal name pools, and pools that serve only static IPs, are entirely reserved and never have free
+        # addresses.
+        if pool["free"] or pool["cooling"] or pool["size"] <= pool["reserved"]:
+            continue
+        name = pool["name"]
+        waiting = [other for other in others if Reference(POOL_FULL, name) in other.causes]
+        services = tuple(service for other in waiting for service in other.services)
+        if (name in for_services or pool["size"] == 1) and not (services or pool["unreachable"]):
+            continue
+        cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
+        remedy = (
+            "Add a range to the pool's definition in your Helm values, configuration file or WeavePool, or "
+            f"see `weaveipam pool change {name} --help`."
+        )
+        if pool["unreachable"]:
+            remedy = "Bring those members back (see no-answer), or add a range to the pool."
+            cause += f", and {pool['unreachable']} belong to unreachable members"
+        if services:
+            cause += f". These Services are waiting for an address: {short_names(services)}"
+        nodes = tuple(node["name"] for node in pool["nodes"])
+        yield ClusterProblem(POOL_FULL, f"{cause}. {remedy}", name, nodes=nodes, services=services)

@@ -1,0 +1,70 @@
+"""
+All kinds of findings, with the area and the severity of each.
+
+To add a kind, list it here, describe it in tools/finding_meanings.toml, and run `make generate`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, NamedTuple, TypeAlias
+
+Area: TypeAlias = Literal["cluster", "data", "network", "kubernetes", "netbox"]
+
+
+class Kind(NamedTuple):
+    """The classification of a kind of finding."""
+
+    area: Area
+    severity: Literal["critical", "warning", "info"]
+    """`critical` means that clients are not served, or that addresses may be duplicated or lost."""
+
+
+_NAMES = {
+    Kind("cluster", "critical"): """
+        not-ready no-answer owner-away no-quorum pool-full requests-refused in-use-twice foreign-unadopted
+        pod-unallocated decisions-split foreign-cluster ring-unsound accounts-wrong
+    """,
+    Kind("cluster", "warning"): """
+        identity-left-over not-voting foreign pod-gone unreplicated restore-unfinished different-preset
+        different-keys
+    """,
+    Kind("cluster", "info"): """
+        different-version
+    """,
+    Kind("data", "critical"): """
+        store-damaged store-cut records-may-be-lost allocation-lost name-lost previous-allocations
+    """,
+    Kind("network", "critical"): """
+        forwarding-off firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip conntrack-full
+        node-address-duplicate route-overridden pod-cut-off reverse-path-strict ipvs-without-strict-arp
+        kube-proxy-masquerades-pods policy-mark-conflict mtu-too-large node-behind-nat cni-not-first
+        old-network-not-found packets-lost large-packets-lost routes-stopped routes-refused kernel-refused
+        pool-not-routed pool-overlaps nodes-unreachable node-address-in-pool address-not-announced
+        cni-not-installed different-routes-mode different-routes-vni different-routes-port
+    """,
+    Kind("network", "warning"): """
+        pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
+        not-probed
+    """,
+    Kind("kubernetes", "critical"): """
+        controller-down service-pending service-unannounced object-unserved daemon-missing key-missing
+        pools-not-applied cluster-object-missing policies-not-enforced duplicate-ip unallocated-ip
+    """,
+    Kind("kubernetes", "warning"): """
+        migration-pending kubernetes-unchecked
+    """,
+    Kind("netbox", "critical"): """
+        netbox-taken
+    """,
+    Kind("netbox", "warning"): """
+        netbox-assigned netbox-refused netbox-unrecorded netbox-held netbox-no-pool netbox-unprotected
+        netbox-unreserved netbox-unknown-block netbox-low netbox-failed
+    """,
+}
+KINDS: Mapping[str, Kind] = {name: kind for kind, names in _NAMES.items() for name in names.split()}
+
+
+def classify(name: str) -> Kind:
+    """Returns the area and the severity of a kind. The unknown kinds of later releases are warnings."""
+    return KINDS.get(name, Kind("network", "warning"))

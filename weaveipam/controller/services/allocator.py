@@ -155,7 +155,7 @@ class ServiceAllocator:
     async def _use_ledger(self, ip: AddressRange) -> bool:
         """Records an address in the ledger while its owner is down. Returns False if that is not possible."""
         assert self._fence is not None, "`begin` comes first"
-        if ip not in self._ledger.unrecorded and not await self._ledger.is_exclusive(ip):
+        if not self._ledger.lists(ip) and not await self._ledger.is_exclusive(ip):
             return False
         await self._fence.close()
         if not await self._ledger.add(ip):

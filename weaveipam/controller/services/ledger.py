@@ -86,6 +86,10 @@ class ServiceLedger:
         """The addresses in the ledger, which Services use although no daemon has allocated them yet."""
         return [*map(AddressRange.of, Ledger.of(self._config_map).unrecorded)]
 
+    def lists(self, ip: AddressRange) -> bool:
+        """Returns whether an address is in `unrecorded`, without parsing all entries."""
+        return ip.address in Ledger.of(self._config_map).unrecorded
+
     def exclusive(self) -> AddressSet:
         """
         Returns the addresses that no daemon allocates to other clients, based on the cached members.

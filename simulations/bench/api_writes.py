@@ -66,7 +66,6 @@ async def _measure(bench: Bench, count: int, directory: Path, lab: Lab) -> dict[
         clients = _Clients(cluster, directory, stack)
         await cluster.start_node(LEADER)
         cluster.start_controller()
-        await cluster.create_service_pool()
         await cluster.create_services([0])
         await cluster.await_addresses([0])
         await asyncio.sleep(bench.scaled(SETTLE_S) / 3)

@@ -158,13 +158,10 @@ async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Read
     await cluster.wait(LEADER, lambda: b"links" in cluster.mocks.profile_of(LEADER), "it has a profile")
     await _publish_all(cluster)
     bench.progress("starting the controller")
-    await cluster.create_service_pool()
     await cluster.create_services([0])
     began, controller, leader = time.monotonic(), cluster.start_controller(), cluster.daemons[LEADER]
     await cluster.await_addresses([0])
-    readings[STARTS, "the controller has created the pool and assigned an address", "s"] = (
-        time.monotonic() - began
-    )
+    readings[STARTS, "the controller has assigned its first address", "s"] = time.monotonic() - began
     await asyncio.sleep(SETTLE_S_PER_NODE * size.nodes)
     bench.progress(f"creating {size.services:,} Services")
     began, controller_s, leader_s = time.monotonic(), _cpu_s(controller.pid), leader.cpu_s

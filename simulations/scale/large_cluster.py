@@ -48,7 +48,6 @@ from simulations.testbeds.installation import (
     schedule,
 )
 from weaveipam.config.pools import parse_pools
-from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client
 from weaveipam.kube.discovery import OBJECT
@@ -59,8 +58,7 @@ from weaveipam.kube.watch import follow
 SEGMENT = IPv4Network("198.18.0.0/16")
 MOCK_HOSTS = IPv4Network("198.18.32.0/19")
 """The addresses of the mock members, all of which one network namespace responds for."""
-SERVICE_POOL, SERVICE_RANGE = "lan", "198.18.128.0/18"
-"""Five members share the pool at first. The leader's part suffices, because mock members grant nothing."""
+SERVICE_POOL, SERVICE_RANGE = "lan", "198.18.128.0/20"
 MOCK_HOST, LEADER, WORKER = "mocks", "real-leader", "real-worker"
 """The host of the mock members and the API server, and the names of the two real nodes."""
 ADDRESSES = {MOCK_HOST: SEGMENT[1], LEADER: SEGMENT[2], WORKER: SEGMENT[3]}
@@ -105,9 +103,10 @@ class LargeCluster:
         self.nodes = [WORKER, *self.hosts]
         config = yaml.safe_load((MANIFESTS / "config.yaml").read_text())["data"]["config.toml"]
         self._config = directory / "config.toml"
+        config += f'\n[[pool]]\nname = "{SERVICE_POOL}"\nranges = ["{SERVICE_RANGE}"]\nservices = "local"\n'
         self._config.write_text(config)
-        (pool,) = parse_pools("pool", tomllib.loads(config)["pool"], [])
-        self.mocks = MockMembers(self.hosts, pool)
+        services, pods = parse_pools("pool", tomllib.loads(config)["pool"], [])
+        self.mocks = MockMembers(self.hosts, pods, services)
         self._held: dict[str, list[str]] = {}
         """The Service addresses that each node announces, by name."""
         self._port = int(client.access.server.rpartition(":")[2])
@@ -159,6 +158,9 @@ class LargeCluster:
         text = await install_controller(client, MANIFESTS, await asyncio.to_thread(kubeconfig.read_text))
         (self._directory / "controller.conf").write_text(text)
         await apply(client, MANIFESTS / "config.yaml", *(MANIFESTS.parent / "services").glob("*-rights.yaml"))
+        await client.patch(
+            CONFIG_MAPS, "weaveipam", {"data": {"config.toml": self._config.read_text()}}, NAMESPACE
+        )
         await client.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": self.mocks.cluster_id.hex()}}, NAMESPACE)
         async with Client(self.daemon_access) as as_daemon:
             secret = KeySecret(as_daemon)
@@ -180,6 +182,8 @@ class LargeCluster:
             process.start()
             self._stack.callback(process.kill)
         await self.wait(name, lambda: daemon.ask("GET", "/readyz") is not None, "the daemon is ready")
+        if name == LEADER:
+            self.mocks.grant_service_pool(LEADER)
 
     def start_controller(self) -> subprocess.Popen[bytes]:
         """Starts the controller for the leader's daemon, but in the API server's network namespace."""
@@ -201,13 +205,6 @@ class LargeCluster:
             await asyncio.gather(_copy(reader, upstream_writer), _copy(upstream_reader, writer))
 
     # Changes
-
-    async def create_service_pool(self) -> None:
-        """Creates the WeavePool for Services. The members create the pool once the controller runs."""
-        # The default order would divide the pool among the members of a small cluster, which grant nothing.
-        spec = {"ranges": [SERVICE_RANGE], "services": "local", "order": "sequential"}
-        new = {"apiVersion": "weaveipam.io/v1", "kind": POOLS.name, "metadata": {"name": SERVICE_POOL}}
-        await self.client.create(POOLS, {**new, "spec": spec})
 
     async def create_services(self, numbers: Collection[int]) -> None:
         """Creates Services with endpoints. They get their addresses once the controller runs."""

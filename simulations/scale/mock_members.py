@@ -40,7 +40,7 @@ from weaveipam.core.protocol.messages.identity import WitnessRequest
 from weaveipam.core.protocol.messages.membership import Ack, Ping, Rumour
 from weaveipam.core.protocol.messages.profiles import Profile, ProfileUpdate
 from weaveipam.core.protocol.messages.remote import RemoteRequest, RemoteResponse
-from weaveipam.core.protocol.messages.transfer import SpaceRequest
+from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
 from weaveipam.core.protocol.records import Owned
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.settings import Setting
@@ -79,10 +79,11 @@ class MockMembers:
 
     Args:
         hosts: The IP address of each member, by name. This process must be able to bind all of them.
-        pool: The cluster's first pool, which has a single range. Every member owns a part of it.
+        pool: The pool for pods, which has a single range. Every member owns a part of it.
+        services: The pool for Services, which has a single range. See `grant_service_pool`.
     """
 
-    def __init__(self, hosts: Mapping[str, str], pool: Pool) -> None:
+    def __init__(self, hosts: Mapping[str, str], pool: Pool, services: Pool) -> None:
         self._rng = Random(0)
         self._mocks: dict[str, _Mock] = {}
         self._endpoints: dict[Endpoint, _Mock] = {}
@@ -92,7 +93,9 @@ class MockMembers:
         """The replies to the packets of this tick, by content, because daemons send many members the same."""
         self._responder, *others = [self._add(name, host) for name, host in hosts.items()]
         me = self._responder.peer
-        genesis = ClusterGenesis(self._rng.randbytes(16), (me,), (pool,))
+        genesis = ClusterGenesis(
+            self._rng.randbytes(16), (me,), tuple(sorted((pool, services), key=lambda it: it.name))
+        )
         self.cluster_id = codec.cluster_id(genesis)
         self._ring = RingId(pool.network, pool.ranges[0].family)
         self._runs = {mock.peer.name: [*_runs_of(mock.peer, pool, number, len(others))]
@@ -105,7 +108,9 @@ class MockMembers:
         owned = [Owned(self._ring, run) for runs in self._runs.values() for run in runs]
         whole = pool.ranges[0].range
         rest = Run(whole.start + len(owned) * RANGE_ADDRESSES, whole.stop, Token(0, 1), me, me)
-        owned.append(Owned(self._ring, rest))
+        whole, owner = services.ranges[0].range, self._messenger.peer
+        self._service_run = Run(whole.start, whole.stop, Token(0, 1), owner, owner)
+        owned += [Owned(self._ring, rest), Owned(self._ring, self._service_run)]
         settled = SteadyState(genesis, [(mock.peer, mock.endpoint) for mock in self._mocks.values()], owned)
         settings = NodeSettings(
             endpoint=self._responder.endpoint,
@@ -174,6 +179,12 @@ class MockMembers:
         granted = Run(run.start + run.size // 2, run.stop, Token(0, 2), owner, run.owner)
         self.samples[granted.start] = receiver
         self._spread(Ownership(self._ring, (granted,)))
+
+    def grant_service_pool(self, name: str) -> None:
+        """Transfers the whole Service pool to a real daemon, because mock members ignore requests."""
+        ((peer, endpoint),) = (daemon for daemon in self._daemons.items() if daemon[0].name == name)
+        run = Run(self._service_run.start, self._service_run.stop, Token(0, 2), peer, self._messenger.peer)
+        self._send(self._messenger, endpoint, [Grant(1, 0, self._ring, (run,))], Channel.STREAM)
 
     async def join(self, name: str, host: str) -> None:
         """Adds a member that has neither a profile nor addresses yet."""

@@ -170,7 +170,7 @@ spec:
           resources:
             requests:
               cpu: 20m
-              memory: 64Mi
+              memory: 96Mi
             limits:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError

@@ -284,7 +284,7 @@ spec:
           resources:
             requests:
               cpu: 10m
-              memory: 64Mi
+              memory: 160Mi
             limits:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError

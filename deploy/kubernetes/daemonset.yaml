@@ -127,7 +127,7 @@ spec:
             requests:
               # An idle daemon needs a tenth of this, but all pods depend on it when a node starts.
               cpu: 100m
-              memory: 64Mi
+              memory: 128Mi
             limits:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError
@@ -174,7 +174,7 @@ spec:
           resources:
             requests:
               cpu: 50m
-              memory: 48Mi
+              memory: 64Mi
             limits:
               memory: 128Mi
           terminationMessagePolicy: FallbackToLogsOnError

@@ -126,7 +126,7 @@ spec:
           resources:
             requests:
               cpu: 10m
-              memory: 64Mi
+              memory: 128Mi
             limits:
               memory: 512Mi
           terminationMessagePolicy: FallbackToLogsOnError
@@ -179,7 +179,7 @@ spec:
           resources:
             requests:
               cpu: 10m
-              memory: 64Mi
+              memory: 96Mi
             limits:
               memory: 256Mi
           terminationMessagePolicy: FallbackToLogsOnError

@@ -160,7 +160,7 @@ monitoring:
 
 # Overrides resource requests and limits by container name: weaveipam, routes, cni-install, controller,
 # daemon (the sidecar of a controller-only install), netbox, grpc and kube-router. For example:
-#   weaveipam: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 512Mi}}
+#   weaveipam: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 512Mi}}
 resources: {}
 
 # Installs the CRDs that are shared with Cluster API, Metal3, Nephio and PureLB, unless they already exist.

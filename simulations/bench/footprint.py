@@ -1,36 +1,18 @@
-"""Measures a daemon's resource usage: memory, CPU, startup time and installed size."""
+"""Measures a daemon's startup time, its memory with many allocations, and its installed size."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 from collections.abc import Sequence
-from functools import partial
 from statistics import median
 
-from simulations.bench.bench import Bench, FailedError
+from simulations.bench.bench import Bench
 from simulations.bench.daemons import POLL_S, add_allocations, single_daemon, start
-from simulations.bench.fleet_runs import fleet_runs
 from simulations.bench.plugins import install
-from simulations.bench.results import FleetRun, Row, Table
-from simulations.scale import live
-from simulations.scale.measures import Measurement
+from simulations.bench.results import Row, Table
 from simulations.sources import HOME
 
-MEMBERS = (3, 100, 1000)
-"""The cluster sizes, including the measured daemon."""
-SETTLE_S = 10
-"""Seconds to wait between the daemon becoming ready and the start of the measurement."""
-IDLE_S = 15
-"""Seconds for which an idle daemon is measured."""
-READINGS = (("resident memory", "B", "rss_bytes"), ("share of a processor", "%", "cpu_share"))
-"""The rows of the idle table. Each has a text, a unit, and the name of a reading from `live.daemon`."""
-LAG_S_MAX = 1.0
-"""
-The most seconds by which the simulated members may lag behind real time.
-
-With more lag, the daemon considers them dead, which costs it CPU time and invalidates the CPU reading.
-"""
 STARTS = 3
 """The number of starts that are measured for each case."""
 ALLOCATIONS = (100_000, 1_000_000)
@@ -39,42 +21,8 @@ START_S_MAX = 10.0
 
 
 def measure(bench: Bench) -> list[Table]:
-    """Measures idle daemons, daemon startup and file sizes."""
-    return [measure_idle(bench), measure_startup(bench), measure_file_sizes(bench)]
-
-
-def measure_idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
-    """Measures the memory and CPU usage of a real daemon in idle clusters of the given sizes."""
-    measurement = Measurement(
-        name="idle",
-        run=partial(live.daemon, settle_s=bench.scaled(SETTLE_S), burst_s=1.0),
-        seeds={0: 1},
-        seconds={0: bench.scaled(IDLE_S)},
-        loopback=True,
-    )
-    runs: dict[int, FleetRun] = {}
-    simulated = [members - 1 for members in sizes]
-    for count in simulated:
-        try:
-            (runs[count],) = fleet_runs([measurement], [count], bench.progress)
-        except FailedError as error:  # a thousand real-time nodes need an otherwise idle machine
-            bench.progress(str(error))
-    rows = [
-        Row(text=text, unit=unit, values=[_reading(runs.get(count), name) for count in simulated])
-        for text, unit, name in READINGS
-    ]
-    text = "One real daemon, which receives real packets from the other, simulated members."
-    return Table(title="An idle daemon", text=text, columns=sizes, across="members", rows=rows)
-
-
-def _reading(run: FleetRun | None, name: str) -> float | None:
-    """Returns a reading of the run, or None if it could not be measured reliably."""
-    if run is None:
-        return None
-    value, lag_s = run.readings[name], run.readings["lag_s"]
-    assert isinstance(value, float)
-    assert isinstance(lag_s, float)
-    return None if name == "cpu_share" and lag_s > LAG_S_MAX else value
+    """Measures daemon startup and file sizes."""
+    return [measure_startup(bench), measure_file_sizes(bench)]
 
 
 def measure_startup(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:

@@ -14,7 +14,7 @@ from simulations.bench.results import BenchmarkRun, Table
 
 # The titles of the stored tables that several entries below refer to.
 _POD_NETWORK, _ONE_CALLER, _MASS_START, _STALLS = "The whole chain", "One caller", "Pods at once", "Meanwhile"
-_CRASH, _NEW_POOL = "Crash and return", "A new pool"
+_CRASH, _NEW_POOL, _LARGE_STARTS = "Crash and return", "A new pool", "Startup in large clusters"
 
 BENCHMARK_ALIASES = {
     "stalls": "pausing",
@@ -30,6 +30,15 @@ Clearer names for published benchmarks, mapped to their original names.
 
 def _rows(table: str, *texts: str) -> dict[tuple[str, str], str]:
     return {(table, text): text for text in texts}
+
+
+def _large_rows(table: str, processes: Sequence[str], readings: Sequence[str]) -> dict[tuple[str, str], str]:
+    """Returns the rows of the large clusters' benchmark for these processes, grouped by reading."""
+    return {
+        (table, f"{process}: {reading}"): f"{reading[0].upper()}{reading[1:]}: {process}"
+        for reading in readings
+        for process in processes
+    }
 
 
 BENCHMARKS_PAGE = Page(
@@ -167,12 +176,66 @@ absolute times between tables from different machines.
             },
         ),
         Excerpt(
-            title="Idle resource usage",
-            text="One real daemon, which receives real packets from the other, simulated members.",
-            across="Members",
+            title="Large clusters",
+            text=(
+                "Two nodes run the real daemon and `routes` process, with the default pod network and"
+                " encryption, and one of them also runs the controller. The other nodes are mock members,"
+                " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns two"
+                " address ranges. A real API server has a Node and a daemon pod for each node, and an"
+                " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
+                " averaged over {0} s while idle. The changes are those of the next table, at most one per"
+                " second."
+            ),
+            rows=_large_rows(
+                "Large clusters",
+                ("daemon", "routes", "controller", "the controller's daemon"),
+                ("memory, idle", "peak memory", "CPU usage, idle", "CPU usage during the changes"),
+            ),
+        ),
+        Excerpt(
+            title="CPU time per change",
+            text=(
+                "Median CPU time of {0} changes in [those clusters](#large-clusters), minus that of an idle"
+                " process. It excludes work that runs on a timer, such as the controller's reaction to nodes"
+                " that join or fail. A real node hears of each change from one or two members, whereas"
+                " gossip in a real cluster also delivers several duplicates."
+            ),
             rows={
-                ("An idle daemon", "resident memory"): "Resident memory",
-                ("An idle daemon", "share of a processor"): "CPU usage (of one core)",
+                **_large_rows(
+                    "CPU time per change",
+                    ("daemon", "routes"),
+                    (
+                        "an endpoint change",
+                        "an endpoint change that adds or removes this node's address",
+                        *("an address transfer", "a new Service", "a node joins", "a node fails"),
+                    ),
+                ),
+                **_large_rows("CPU time per change", ("controller",), ("a new Service",)),
+            },
+        ),
+        Excerpt(
+            title="Startup in large clusters",
+            text=(
+                "In [those clusters](#large-clusters), the controller starts first. A client then creates all"
+                " Services and EndpointSlices as fast as it can, from a pool that the"
+                " controller's daemon owns. Finally, a new node joins."
+                " All processes, including the API server and etcd, share the machine."
+            ),
+            rows={
+                (_LARGE_STARTS, "the controller has assigned its first address"): (
+                    "A new controller has assigned its first address"
+                ),
+                (_LARGE_STARTS, "all Services are created and have an address"): (
+                    "All Services are created and have an address"
+                ),
+                (_LARGE_STARTS, "controller: CPU time for them"): "CPU time of the controller for them",
+                (_LARGE_STARTS, "the controller's daemon: CPU time for them"): "CPU time of its daemon",
+                (_LARGE_STARTS, "a new daemon can allocate"): "A new daemon can allocate",
+                (_LARGE_STARTS, "its node has all routes and announces its Services"): (
+                    "Its node has all routes, and announces its Services"
+                ),
+                (_LARGE_STARTS, "daemon: CPU time until then"): "CPU time of the daemon until then",
+                (_LARGE_STARTS, "routes: CPU time until then"): "CPU time of `routes` until then",
             },
         ),
         Excerpt(
@@ -216,6 +279,14 @@ absolute times between tables from different machines.
                 ("For each node", "bytes sent"): "Bytes sent by the API server",
                 ("For each node", "watches at the end"): "Open watches afterwards",
             },
+        ),
+        Excerpt(
+            title="Writes to one object",
+            rows=_rows(
+                "Writes to one object",
+                *("Idle", "Rolling update", "All daemons start on new nodes"),
+                *("A range is added to a Service pool", "A range is removed from a Service pool"),
+            ),
         ),
     ),
 )

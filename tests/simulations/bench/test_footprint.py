@@ -7,19 +7,7 @@ from pathlib import Path
 import pytest
 
 from simulations.bench.bench import Bench
-from simulations.bench.footprint import measure_idle, measure_startup
-
-
-@pytest.mark.nightly
-def test_an_idle_daemon_takes_little(tmp_path: Path) -> None:
-    """An idle daemon uses less than 1 GB of memory and less than one CPU."""
-    table = measure_idle(Bench(tmp_path, lambda _: None, share=0.05), (3,))
-
-    memory, processor = (row.values[0] for row in table.rows)
-    assert memory is not None
-    assert processor is not None
-    assert 1e6 < memory < 1e9
-    assert 0 <= processor < 1
+from simulations.bench.footprint import measure_startup
 
 
 @pytest.mark.nightly

@@ -36,7 +36,7 @@ def test_the_scale_page_is_that_of_its_file() -> None:
 def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> None:
     """The commit, the machine and the options that repeat the measurement follow the table."""
     rows = [Row(text="resident memory", unit="B", values=[1])]
-    table = Table(title="An idle daemon", text="", columns=[3], rows=rows)
+    table = Table(title="A daemon starts", text="A probe every 2 ms.", columns=[3], rows=rows)
 
     page = benchmarks_page([replace(taken, name="rushing", share=0.1, tables=[table])])
 

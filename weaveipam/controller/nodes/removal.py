@@ -211,11 +211,9 @@ class RemovalPlanner:
                 return RemovalPlan(bindings=bound)
             self._gone_since.clear()
             return RemovalPlan(bindings=bound, events=(_strays_event(sorted(it.name for it in lasting)),))
-        may_be_back = _nodes_without_daemon(nodes, bound)
-        removable = [identity for identity in gone if name_of(identity) not in may_be_back]
+        removable = _without_returning_hosts(gone, nodes, bound)
         removed = [member.identity for member in members if member.is_removed and member.identity in bindings]
-        to_remove = {*removable, *earlier}
-        stuck = [it for it in self._overdue(self._down_since, now) if it not in to_remove]
+        stuck = sorted({*self._overdue(self._down_since, now)}.difference(removable, earlier))
         no_daemon = {node.name for node in nodes}.difference(map(name_of, reachable))
         leaving = tuple(sorted(node.name for node in nodes if node.is_leaving))
         stuck_inside = [identity for identity in stuck if not self._is_outside(identity)]
@@ -334,14 +332,15 @@ def _strays(
     return [member for member in members if member.is_reachable and not has_node(member)]
 
 
-def _nodes_without_daemon(nodes: Collection[NodeInfo], bound: Bindings) -> set[str]:
+def _without_returning_hosts(gone: Sequence[str], nodes: Collection[NodeInfo], bound: Bindings) -> list[str]:
     """
-    Returns the names of the Nodes in service on which no daemon has been seen.
+    Omits the identities whose host may have registered again, and be running pods without a daemon.
 
-    The host of a former daemon with such a name may have registered again, and be running pods.
+    That is possible as long as there is a Node of the same name on which no daemon has been seen.
     """
     used = set(bound.values())
-    return {node.name for node in nodes if node.uid not in used and not node.is_out_of_service}
+    unseen = {node.name for node in nodes if node.uid not in used and not node.is_out_of_service}
+    return [identity for identity in gone if name_of(identity) not in unseen]
 
 
 def _update_bindings(

@@ -137,7 +137,9 @@ class Queries:
                 labels = tuple(sorted(self._local.node_labels.items()))
                 pools = (self._local.pools[name] for name in sorted(self._local.pools.for_services))
                 return ServicePools(
-                    tuple(pool for pool in pools if pool.services or query.with_groups), labels
+                    tuple(pool for pool in pools if pool.services or query.with_groups),
+                    labels,
+                    self._decisions.acceptor.state.config.electors,
                 )
             case GetNetworks():
                 return self._networks(query.only)

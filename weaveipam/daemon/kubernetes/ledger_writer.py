@@ -20,7 +20,6 @@ from ring.address import format_range, parse_address, subtract
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Ask, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
-from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pledges import GetPledge, OpenServicePools, Pledge
 from weaveipam.core.protocol.requests.status import GetServicePools, ServicePools
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -102,10 +101,8 @@ class LedgerWriter:
         return unrecorded
 
     async def _addresses_in_pool(self, texts: Collection[str], name: str) -> list[str]:
-        response = await self._ask(GetServicePools(with_groups=True))
-        if not isinstance(response, ServicePools):
-            raise WeaveipamError("the daemon cannot list its pools now")
-        parts = [part for pool in response.pools if pool.name == name for part in pool.ranges]
+        pools = (await self._service_pools()).pools
+        parts = [part for pool in pools if pool.name == name for part in pool.ranges]
 
         def is_inside(text: str) -> bool:
             family, address = parse_address(text)
@@ -157,10 +154,13 @@ class LedgerWriter:
         self._former_ranges.clear()
 
     async def _is_elector(self) -> bool:
-        progress = await self._ask(GetDecisionProgress())
-        return isinstance(progress, DecisionProgress) and any(
-            peer.name == self._name for peer in progress.electors
-        )
+        return any(peer.name == self._name for peer in (await self._service_pools()).electors)
+
+    async def _service_pools(self) -> ServicePools:
+        response = await self._ask(GetServicePools(with_groups=True))
+        if not isinstance(response, ServicePools):
+            raise WeaveipamError("the daemon cannot list its pools now")
+        return response
 
     async def _write(self, data: dict[str, str]) -> Ledger:
         """Merges entries into the ledger, and returns the updated ledger. Repeating a write is harmless."""

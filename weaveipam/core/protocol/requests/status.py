@@ -129,6 +129,8 @@ class ServicePools:
     pools: tuple[Pool, ...]
     labels: tuple[tuple[str, str], ...]
     """This node's labels, sorted. The node selectors of the pools are matched against them."""
+    electors: tuple[Peer, ...] = ()
+    """The voting members, which withdraw the ranges that are no longer for Services."""
 
 
 @dataclass(frozen=True, slots=True)

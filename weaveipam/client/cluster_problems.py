@@ -160,7 +160,7 @@ def silent_problems(unanswered: Iterable[Document], others: Iterable[ClusterProb
 def _advice(member: Document) -> str:
     """Returns the advice about a silent member, with a leading space, or "" if there is none."""
     if member["state"] == "alive":
-        return " If it runs an older release, upgrade it. Otherwise, check its log."
+        return " It is alive, so check its log, and that packets pass to it and back."
     if member["state"] == "suspect":
         return " Check its log."
     if member["seconds_in_state"] is None:

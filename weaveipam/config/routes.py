@@ -107,6 +107,7 @@ class RoutesConfig(SharedConfig):
     )
     forward_accept: bool = switch("Accept pod traffic in the firewall's FORWARD chain.", default=True)
     close_ports: bool = switch("Block pods from reaching the gossip and tunnel ports.", default=True)
+    monitor_paths: bool = switch("Continuously probe the pods' path to a few other nodes.", default=True)
     protocol: int = option(87, _integer_parser(5, 255), "N", "Protocol number of the routes. Default: {}.")
     metric: int = option(2087, _integer_parser(1, 2**32 - 1), "N", "Metric of the routes. Default: {}.")
     export_table: int | None = option(

@@ -7,7 +7,8 @@ direction. The socket file remains when that process exits, which shows that thi
 
 An inspection's `Depth` determines how much work it does:
 
-- `LAST` only fetches the findings of the previous inspection.
+- `LAST` fetches the findings of the previous inspection. It is repeated periodically, and drives the routes
+  process's path monitor. If that keeps failing for some nodes, they are probed as with `PACKETS`.
 - `HOST` inspects this host's network configuration again.
 - `ADDRESSES` obtains the addresses at which other nodes can probe this one.
 - `PACKETS` also sends probe packets to other nodes.
@@ -17,7 +18,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import math
 import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -38,20 +38,18 @@ from weaveipam.core.protocol.requests.network import (
     ReportNetwork,
 )
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
-from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.probe_targets import choose_targets, targets_of
+from weaveipam.daemon.probe_targets import Suspects, choose_targets, targets_of
 
 INTERVAL_S = 10.0
-"""Seconds between polls for the cached findings, which cost the routes process almost nothing."""
+"""Seconds between polls for the cached findings, and so between the rounds of the path monitor."""
 RESPONSE_TIMEOUT_S = 12.0
 """Seconds to wait for a response from the routes process."""
 RESTART_S = 3.0
 """Seconds to wait for the routes process to accept a connection, in case it is still starting."""
 INSPECTION_TIMEOUT_S = 15.0
 """Seconds that a client waits for an inspection before it gets the previous findings instead."""
-PROBE_AGAIN_S = 60.0
-"""Seconds between probes while there is packet loss, so that the finding clears once the loss stops."""
 _ADDRESS_WAIT_S = 5.0
 """Seconds that a probe waits for its targets to report their addresses."""
 _MEMBERS_PER_S = 1000
@@ -128,8 +126,9 @@ class Inspector:
         self._queued: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
         self._probe_lock = asyncio.Lock()
-        self._probed_at = -math.inf
-        """When the last probe started, on the event loop's clock."""
+        self._failing: tuple[str, ...] = ()
+        """The nodes for which the path monitor keeps failing, according to the last response."""
+        self._suspects = Suspects()
 
     def schedule(self, inspection: Inspection) -> None:
         """Schedules an inspection to run as soon as possible."""
@@ -138,7 +137,6 @@ class Inspector:
 
     async def run(self, ask: Ask, extra_findings: Callable[[], Iterable[Problem]] = tuple) -> None:
         """Runs inspections until cancelled. The result of `extra_findings` is added to each report."""
-        self._probed_at = asyncio.get_running_loop().time()  # delay the first probe: no peer is known yet
         # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
         # the other's addresses.
         await asyncio.gather(*(self._serve(ask, depth, extra_findings) for depth in Depth))
@@ -159,28 +157,37 @@ class Inspector:
                 await asyncio.sleep(INTERVAL_S)
 
     async def _inspect(self, ask: Ask, depth: Depth) -> NodeNetwork:
-        """
-        Runs one inspection, and returns the state of this node's network.
-
-        If earlier probes were lost, they are repeated in each explicit check, and otherwise every
-        `PROBE_AGAIN_S` seconds.
-        """
-        began_at = asyncio.get_running_loop().time()
+        """Runs one inspection, and returns the state of this node's network."""
         first = Depth.HOST if depth is Depth.PACKETS else depth
-        network = await self._ask_routes({"depth": first.name.lower()})
-        # A probe without a round-trip time for its full-size packet was lost.
-        has_losses = any(probe.full_us is None and not probe.skipped for probe in network.probes)
-        if not network.routes or depth is Depth.ADDRESSES or not (has_losses or depth is Depth.PACKETS):
-            return network
-        status = await ask(GetStatus(only_pools=()))
-        if depth is not Depth.PACKETS and not (isinstance(status, Status) and status.ready):
-            return network  # without known members, a probe would wrongly clear the findings
+        network = await self._ask_routes({"depth": first.name.lower(), "down": self._suspects.down})
+        if network.routes and depth is Depth.PACKETS:
+            member_list = await ask(GetMembers())
+            members = member_list.members if isinstance(member_list, MemberList) else ()
+            return await self._probe(ask, choose_targets(members))
+        if network.routes and depth is Depth.LAST and (names := await self._due_suspects(ask, network)):
+            await self._ask_routes({"depth": "host"})  # the cause may be on this host
+            return await self._probe(ask, names)
+        return network
+
+    async def _due_suspects(self, ask: Ask, network: NodeNetwork) -> Sequence[str]:
+        # Without a request, no member is contacted, and all of them are listed as `silent` with their state.
+        states = await ask(AskMembers(None, self._failing)) if self._failing else None
+        return self._suspects.take_due(
+            states.silent if isinstance(states, MemberResponses) else (),
+            asyncio.get_running_loop().time(),
+            has_losses=any(finding.kind.endswith("packets-lost") for finding in network.findings),
+        )
+
+    async def _probe(self, ask: Ask, names: Sequence[str]) -> NodeNetwork:
+        """Has the members and this node obtain probe addresses, and probes the members."""
         async with self._probe_lock:
-            # Reuse a probe that has started since this inspection, or recently enough for a periodic poll.
-            if self._probed_at >= began_at - (PROBE_AGAIN_S if depth is Depth.LAST else 0):
-                return await self._ask_routes({"depth": "last"})
-            self._probed_at = asyncio.get_running_loop().time()
-            targets = await _prepare_probe_targets(ask)
+            targets: list[dict[str, object]] = []
+            if names:
+                request = AskMembers(GetReport(inspection=new_inspection(Depth.ADDRESSES)), tuple(names))
+                responses = await inspect_members(ask, request, _ADDRESS_WAIT_S)
+                targets = [] if isinstance(responses, Refusal) else list(targets_of(responses))
+            if not all(target["skipped"] for target in targets):
+                await self._ask_routes({"depth": "addresses"})
             return await self._ask_routes({"depth": "packets", "targets": targets})
 
     async def _ask_routes(self, request: Mapping[str, object]) -> NodeNetwork:
@@ -197,13 +204,17 @@ class Inspector:
                 reader, writer = await self._connect()
                 with closing(writer):
                     writer.write(json.dumps(request).encode() + b"\n")
-                    return _parse_network(json.loads(await reader.readline()))
+                    document = json.loads(await reader.readline())
+            network = _parse_network(document)
+            self._failing = tuple(map(str, document.get("failing", ())))
         except TimeoutError:
             what = f"did not respond within {RESPONSE_TIMEOUT_S:g} s"
         except (ConnectionError, FileNotFoundError):
             what = "has exited"
         except (OSError, ValueError, KeyError, TypeError) as error:
             what = f"sent no valid response at {self._path} ({error})"
+        else:
+            return network
         return NodeNetwork(findings=(Problem("routes-stopped", _STOPPED.format(what=what)),))
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -216,23 +227,6 @@ class Inspector:
                 if loop.time() >= deadline:
                     raise
             await asyncio.sleep(_RETRY_DELAYS_S[1])
-
-
-async def _prepare_probe_targets(ask: Ask) -> list[dict[str, object]]:
-    """
-    Chooses the members to probe, has them and this node obtain probe addresses, and returns the targets.
-
-    Clients cannot influence which members are probed.
-    """
-    member_list = await ask(GetMembers())
-    members = member_list.members if isinstance(member_list, MemberList) else ()
-    names = tuple(choose_targets(members))
-    if len(names) <= 1:
-        return []
-    request = GetReport(inspection=new_inspection(Depth.ADDRESSES))
-    responses = await inspect_members(ask, AskMembers(request, names), _ADDRESS_WAIT_S)
-    me = next(member.peer.name for member in members if member.is_self)
-    return [] if isinstance(responses, Refusal) else list(targets_of(responses, me))
 
 
 def _parse_network(document: Any) -> NodeNetwork:

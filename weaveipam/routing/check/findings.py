@@ -14,7 +14,14 @@ from typing import NamedTuple
 from weaveipam.core.protocol.reports import Level, Report
 
 HARMLESS = frozenset(
-    {"daemon-away", "routes-waiting", "neighbours-not-told", "connections-not-passed", "cni-not-installed"}
+    {
+        "daemon-away",
+        "routes-waiting",
+        "paths-not-monitored",
+        "neighbours-not-told",
+        "connections-not-passed",
+        "cni-not-installed",
+    }
 )
 """Events whose warnings do not indicate an outage. They become findings only if they are logged as errors."""
 PER_KIND_MAX = 5

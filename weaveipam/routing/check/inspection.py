@@ -3,7 +3,8 @@ Handles the daemon's requests to inspect this node's network, sent by `weaveipam
 
 Each request has a `depth`, which specifies how much work to do:
 
-- `last`: return the latest findings, and inspect the host only if a periodic inspection is due.
+- `last`: run a round of the path monitor, and inspect the host only if a periodic inspection is due. The
+  response lists the nodes that keep `failing`, and the next request says which of them are `down`.
 - `host`: reconcile the routes and firewall rules, and then inspect the host.
 - `addresses`: make sure that this node has pool addresses that other nodes can probe.
 - `packets`: send probes to the request's `targets`.
@@ -29,6 +30,7 @@ from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.kube_proxy import kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
+from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.model import Prefix, View
@@ -38,7 +40,9 @@ INSPECT_S = 60.0
 """Seconds between periodic inspections of the host."""
 REINSPECT_S = 15.0
 """Seconds between periodic inspections while the host has findings."""
-_PROBE_FIELDS = ProbeResult._fields[:-2]
+_DELIVERY_S = 20.0
+"""Seconds for which periodic rounds keep new probe results, so that the client who asked receives them."""
+_PROBE_FIELDS = ProbeResult._fields[:-3]
 """The fields of a probe result that are sent to the daemon."""
 
 
@@ -75,12 +79,15 @@ class HostInspector:
         self._others = others
         self._nftables = Nftables()
         self._prober = Prober(RoutesClient(config.socket))
+        self._monitor = PathMonitor()
+        self._paths_lock = threading.Lock()
         self._host_lock = threading.Lock()
         self._log_lock = threading.Lock()
         self._next_inspection_at = -math.inf
         self._has_tunnel = False
         self._duplicates: Sequence[Duplicate] = ()
         self._results: Sequence[ProbeResult] = ()
+        self._probed_at = -math.inf
         self.routed: AppliedRouting | None = None
         """The state to inspect, which the main loop sets after each reconciliation. None before the first."""
 
@@ -91,7 +98,7 @@ class HostInspector:
             self._repair()
         if (routed := self.routed) is not None:
             try:
-                self._inspect(routed, depth, request.get("targets", ()))
+                self._inspect(routed, request)
                 addresses = [str(address) for address in self._prober.addresses(routed.prefixes).values()]
             except Exception as error:  # noqa: BLE001 - other programs' rules must not crash this process
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
@@ -106,18 +113,48 @@ class HostInspector:
             "subjects": [finding.subject for finding in findings],  # COMPAT(0.5.0, running): it expects pairs
             "settings": self._settings(),
             "addresses": addresses,
+            "failing": self._monitor.lasting(),
             "probes": [dict(zip(_PROBE_FIELDS, result, strict=False)) for result in self._results],
         }
 
-    def _inspect(self, routed: AppliedRouting, depth: str, targets: Sequence[Any]) -> None:
+    def _inspect(self, routed: AppliedRouting, request: Any) -> None:
+        depth = request["depth"]
         if depth == "addresses":
             self._prober.prepare(routed.view, routed.prefixes)
         elif depth == "packets":
-            self._results = self._prober.probe(routed.view, routed.prefixes, routed.mtu, targets)
-            self._report("probes", list(diagnose_losses(self._results, self._config.port)))
-        elif depth == "host" or time.monotonic() >= self._next_inspection_at:
-            with self._host_lock:
-                self._inspect_host(routed, force_reload=depth == "host")
+            self._diagnose_paths(routed, request.get("targets", ()))
+        else:
+            if depth == "last" or any(result.full_us is None for result in self._results):
+                self._monitor_paths(routed, request.get("down", ()), is_periodic=depth == "last")
+            if depth == "host" or time.monotonic() >= self._next_inspection_at:
+                with self._host_lock:
+                    self._inspect_host(routed, force_reload=depth == "host")
+
+    def _diagnose_paths(self, routed: AppliedRouting, targets: Sequence[Any]) -> None:
+        results = self._prober.probe(routed.view, routed.prefixes, routed.mtu, targets)
+        cut_off = {target["node"] for target in targets if target.get("silent")} & {*self._monitor.lasting()}
+        with self._paths_lock:
+            self._probed_at = time.monotonic()
+            self._set_results([result._replace(is_cut_off=result.node in cut_off) for result in results])
+
+    def _monitor_paths(self, routed: AppliedRouting, down: Collection[str], *, is_periodic: bool) -> None:
+        """Runs a round of the path monitor, and forgets the losses of the nodes that respond or are down."""
+        with self._paths_lock:
+            reports = []
+            try:
+                if self._config.monitor_paths:
+                    self._monitor.run_round(routed.view, routed.prefixes, routed.mtu)
+            except OSError as error:
+                why = f"{error.strerror}. The process needs NET_RAW, and the address family AF_PACKET"
+                reports.append(Report.warning("paths-not-monitored", why=why))
+            self._report("monitor", reports)
+            if not is_periodic or time.monotonic() >= self._probed_at + _DELIVERY_S:
+                failing = self._monitor.failing.keys() - set(down)
+                self._set_results([result for result in self._results if result.node in failing])
+
+    def _set_results(self, results: Sequence[ProbeResult]) -> None:
+        self._results = results
+        self._report("probes", list(diagnose_losses(results, self._config.port)))
 
     def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
         facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu)

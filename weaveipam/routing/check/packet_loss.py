@@ -12,7 +12,7 @@ COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500,
 """Typical MTUs of VPNs, clouds and DSL, which are tried if full-sized packets are lost."""
 _OTHER_CAUSES = (
     "If weaveipam check --all has another finding for either end, such as a full conntrack table, begin with "
-    "that. If not, watch the packets of the next check at both ends:"
+    "that. If not, watch the packets of weaveipam check --network at both ends:"
 )
 _PING = "If none leave, or all arrive, let the hosts send and accept ping with addresses of the pools"
 
@@ -21,7 +21,7 @@ class ProbeResult(NamedTuple):
     """
     The result of probing one node in one IP version.
 
-    All but the last two fields are sent to the daemon, which stores them as a `Probe`.
+    All but the last three fields are sent to the daemon, which stores them as a `Probe`.
     """
 
     node: str
@@ -37,6 +37,8 @@ class ProbeResult(NamedTuple):
     """The outgoing device, or an empty string if there is no route."""
     passing_bytes: int = 0
     """If full-sized packets are lost, the largest tested size that gets through, or 0 if none does."""
+    is_cut_off: bool = False
+    """Whether the node is alive according to gossip, but responds neither to requests nor to path probes."""
 
 
 def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
@@ -62,6 +64,13 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
             f"probes between pod addresses get no response from {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
             "-ni any icmp or icmp6. If they do not arrive, the network may drop unknown source addresses, as "
             f'most clouds do. Turn that check off, or set mode = "vxlan" in [routes] on all nodes. {_PING}'
+        )
+        yield Report.warning("packets-lost", why=why)
+    if cut_off := [result for result in results if result.is_cut_off]:
+        why = (
+            f"other nodes reach {_nodes(cut_off)}, but neither pod traffic nor the daemon's requests pass "
+            "between there and this node. Check the firewalls, security groups and routes between the two "
+            "nodes in both directions, because packets may be lost in only one"
         )
         yield Report.warning("packets-lost", why=why)
     if large := [result for result in lost if result.small_us is not None]:

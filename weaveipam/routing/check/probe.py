@@ -1,5 +1,7 @@
 """
-Sends the probes of `weaveipam check --network`, which are pings between pool addresses of the nodes.
+Diagnoses the paths to other nodes, with probes between pool addresses of the nodes.
+
+This runs for `weaveipam check --network`, and when `path_monitor` keeps failing.
 
 Because both ends use pool addresses, the probes take the same path as pod traffic. A node with a tunnel
 already has such addresses. Any other node allocates temporary ones and adds them to `lo`. They expire

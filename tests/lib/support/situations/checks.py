@@ -255,6 +255,13 @@ ROWS = (
         flags=NETWORK,
     ),
     Situation(
+        "ping-is-dropped-on-the-way",
+        DIRECT,
+        on_the_way("meta l4proto { icmp, ipv6-icmp } @th,0,8 { 8, 128 } drop"),
+        works=all_probes_pass,
+        flags=NETWORK,
+    ),
+    Situation(
         "network-checks-sources",
         DIRECT,
         on_the_way(f"ip saddr {POOL} drop"),

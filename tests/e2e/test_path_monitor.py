@@ -1,0 +1,131 @@
+"""Nodes notice by themselves when pod traffic does not pass between them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from ipaddress import ip_network
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.routed_cluster import POD_MTU, RoutedCluster
+from support.management import until
+from support.situations.base import DUAL, check, pods_reach_each_other
+from support.situations.checks import on_the_way, restarted
+from weaveipam.client.sync_transport import Transport
+from weaveipam.routing.check.path_monitor import PathMonitor
+from weaveipam.routing.owners import read
+
+pytestmark = [pytest.mark.root, pytest.mark.skipif(why_unavailable() is not None, reason="no namespaces")]
+
+NOTICE_S = 60.0
+
+
+@pytest.fixture(scope="module")
+def cluster(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RoutedCluster]:
+    """Hosts `a` and `b` route IPv4 directly. All other pod traffic uses the tunnel."""
+    hosts = {"a": (0, 1), "b": (0, 2), "c": (1, 1)}
+    with RoutedCluster(tmp_path_factory.mktemp("paths"), program, hosts, DUAL) as made:
+        made.start()
+        pods_reach_each_other(made)
+        yield made
+
+
+def failing_for_a(cluster: RoutedCluster) -> set[str]:
+    """The nodes that fail one round of probes from `a`."""
+    monitor, view = PathMonitor(), read(cluster.daemons["a"].ask("GET", "/v1/routes?pools=pods"))
+    within(cluster.namespace("a"), lambda: monitor.run_round(view, [*map(ip_network, DUAL)], POD_MTU))
+    return set(monitor.failing)
+
+
+def losses(cluster: RoutedCluster, host: str) -> str:
+    """The host's findings about lost packets. Asking for them starts no inspection."""
+    problems = cluster.daemons[host].ask("GET", "/v1/cluster/check?cached=true&wait=0.5")["problems"]
+    return "\n".join(
+        it["detail"] for it in problems if it["kind"].endswith("packets-lost") and host in it["nodes"]
+    )
+
+
+def has_metric(cluster: RoutedCluster, host: str) -> bool:
+    """Whether the host's metrics have a finding about lost packets."""
+    return b'packets-lost"} 1.0' in Transport(str(cluster.daemons[host].socket)).fetch("/metrics")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("rule", "nodes"),
+    [
+        ("counter", ""),
+        ("icmp type echo-request drop", ""),
+        ("udp dport 6785 drop", "bc"),
+        ("ip saddr 10.32.0.0/24 drop", "b"),
+        ("ip daddr 172.30.1.1 ip length > 1400 drop", "c"),
+        ("ip saddr 172.30.1.1 udp dport 6785 drop", "c"),
+    ],
+)
+def test_a_round_finds_the_nodes_that_pods_cannot_reach(
+    cluster: RoutedCluster, rule: str, nodes: str
+) -> None:
+    """Probes have pod addresses and the full size, need both directions, and allocate nothing."""
+    before = cluster.daemons["a"].ask("GET", "/v1/allocations")
+
+    with on_the_way(rule)(cluster):
+        assert set(nodes) == failing_for_a(cluster)
+
+    assert len(before) == len(cluster.daemons["a"].ask("GET", "/v1/allocations"))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("rule", "advice"),
+    [
+        ("udp dport 6785 drop", "allow UDP port 6785"),
+        ("udp dport 6785 ip length > 1400 drop", "set mtu = 1350"),
+        ("ip saddr 10.32.0.0/24 drop", 'set mode = "vxlan"'),
+        ("ip saddr 172.30.0.1 ip daddr 172.30.1.1 drop", "in both directions"),
+    ],
+    ids=["tunnel", "mtu", "source-validation", "one-way"],
+)
+def test_an_outage_is_reported_and_cleared_unasked(cluster: RoutedCluster, rule: str, advice: str) -> None:
+    """An outage reaches the metrics, `check` and `status` with its remedy, and disappears after the fix."""
+    with on_the_way(rule)(cluster):
+        until(lambda: has_metric(cluster, "a"), NOTICE_S)
+        assert advice in losses(cluster, "a")
+        assert "packets-lost" in forks.run("--socket", str(cluster.daemons["a"].socket), "status").stdout
+
+    until(lambda: not any(has_metric(cluster, host) for host in cluster.daemons), NOTICE_S)
+
+
+@pytest.mark.nightly
+def test_a_node_with_the_monitor_off_reports_nothing(cluster: RoutedCluster) -> None:
+    """With `monitor_paths = false`, a node stays quiet while the others report, and still serves them."""
+    with restarted("b", "--no-monitor-paths")(cluster), on_the_way("udp dport 6785 drop")(cluster):
+        until(lambda: "b (IPv6)" in losses(cluster, "a") and has_metric(cluster, "c"), NOTICE_S)
+        assert not has_metric(cluster, "b")
+
+    until(lambda: not check(cluster))
+
+
+@pytest.mark.nightly
+def test_failing_probes_without_an_outage_are_no_finding(program: Path, tmp_path: Path) -> None:
+    """No loss is reported if all ICMP is dropped, a node is down, and another node runs no routes."""
+    hosts = {"a": (0, 1), "b": (0, 2), "down": (0, 3), "plain": (0, 4)}
+    with RoutedCluster(tmp_path, program, hosts, DUAL[:1]) as cluster:
+        cluster.cluster.start()
+        for name in ("a", "b", "down"):
+            cluster.routes[name].start()
+            cluster.wait_ready(name)
+
+        def is_diagnosed(host: str) -> Callable[[], bool]:
+            return lambda: "probe-ipv4" in str(cluster.daemons[host].ask("GET", "/v1/allocations"))
+
+        with on_the_way("ip protocol icmp drop")(cluster), cluster.lab.gap("down"):
+            until(is_diagnosed("a"), NOTICE_S)
+            until(is_diagnosed("b"), NOTICE_S)
+            # This waits for the diagnoses in progress, and repeats them.
+            assert {"no-answer", "owner-away"} >= {it["kind"] for it in check(cluster, ["--network"])}
+
+        assert not any("packets-lost" in cluster.routes[host].log.read_text() for host in "ab")

@@ -110,6 +110,27 @@ def test_a_node_with_the_monitor_off_reports_nothing(cluster: RoutedCluster) -> 
 
 
 @pytest.mark.nightly
+def test_waiting_for_the_network_needs_every_host_tested(program: Path, tmp_path: Path) -> None:
+    """`check --network --wait` fails while a host has not started `routes`, or has no routes yet."""
+    with RoutedCluster(tmp_path, program, {"a": (0, 1), "b": (1, 1)}, DUAL[:1]) as cluster:
+        cluster.cluster.start()
+
+        def untested() -> list[list[str]]:
+            problems = check(cluster, ["--network", "--wait", "--timeout", "1"])
+            return [it["nodes"] for it in problems if it["kind"] == "not-probed"]
+
+        assert ([], [["a", "b"]]) == (check(cluster, ["--network"]), untested())
+        for routes in cluster.routes.values():
+            routes.start(["setpriv", "--bounding-set=-all", "--no-new-privs"])  # it cannot create the tunnel
+        until(lambda: all("kernel-refused" in routes.log.read_text() for routes in cluster.routes.values()))
+        assert [["a", "b"]] == untested()
+        for routes in cluster.routes.values():
+            routes.close()
+            routes.start()
+        assert [] == check(cluster, ["--network", "--wait"])
+
+
+@pytest.mark.nightly
 def test_failing_probes_without_an_outage_are_no_finding(program: Path, tmp_path: Path) -> None:
     """No loss is reported if all ICMP is dropped, a node is down, and another node runs no routes."""
     hosts = {"a": (0, 1), "b": (0, 2), "down": (0, 3), "plain": (0, 4)}

@@ -68,6 +68,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
 
     With --network, each node sends small and large probe packets to several other nodes, along the same path
     as pod traffic. The command prints a matrix of the round-trip times, and the problems of all daemons.
+    With --wait, a node that does not run weaveipam routes is a problem too, because it is untested.
 
     Notices on standard error warn you if gossip is not encrypted, or if the configuration file differs from
     the cluster's pools. They do not affect the exit status.
@@ -80,7 +81,8 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         nonlocal problems, response
         if network:
             response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_WAIT_S)
-            problems = [*(_check_all if everywhere else problems_in)(response), *probe_problems(response)]
+            found = (_check_all if everywhere else problems_in)(response)
+            problems = [*found, *probe_problems(response, need_all=wait)]
         elif everywhere:
             response = ask("GET", "/v1/cluster/check")
             problems = _check_all(response)

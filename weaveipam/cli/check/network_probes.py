@@ -26,6 +26,10 @@ _STATES = {
     "unfinished": "did not finish in time",
 }
 """Why a node sent no probes, by the `probing` field of its report."""
+_NO_ROUTES = (
+    "weaveipam routes is not running, so the node is untested. Start it, or omit --wait if the node needs no "
+    "routes."
+)
 
 
 def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
@@ -41,11 +45,14 @@ def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def probe_problems(response: Mapping[str, Any]) -> Iterator[ClusterProblem]:
+def probe_problems(response: Mapping[str, Any], *, need_all: bool = False) -> Iterator[ClusterProblem]:
     """
     Yields a `not-probed` problem for the nodes that should have sent probes but could not.
 
     Lost packets are not included, because the nodes report those as their own problems.
+
+    With `need_all`, that includes the nodes without `weaveipam routes`. They cannot be told from nodes that
+    are about to start it.
     """
     probing_nodes = {member["name"] for member in response["members"] if member["probing"] == "done"}
     nodes: dict[str, dict[str, None]] = {}
@@ -57,6 +64,8 @@ def probe_problems(response: Mapping[str, Any]) -> Iterator[ClusterProblem]:
         ]
         if member["probing"] == "unfinished":
             reasons = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]
+        if member["probing"] == "no-routes" and need_all and len(response["members"]) > 1:
+            reasons = [_NO_ROUTES]
         for why in reasons:
             nodes.setdefault(why, {})[member["name"]] = None
     return (ClusterProblem("not-probed", why, nodes=tuple(senders)) for why, senders in nodes.items())

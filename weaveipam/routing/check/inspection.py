@@ -104,6 +104,9 @@ class HostInspector:
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
                 self._report("host", [Report.warning("inspection-failed", why=why)])
                 self._next_inspection_at = time.monotonic() + REINSPECT_S
+        elif depth == "packets" and self._config.pod_network:
+            why = "weaveipam routes has not set the routes yet. If this persists, see its log."
+            self._results = [ProbeResult(target["node"], 4, skipped=why) for target in request["targets"]]
         reports = [
             report for report in self._log.standing() if is_relevant(report, self._config.pools, routed)
         ]

@@ -50,6 +50,13 @@ HEALTHY = """
 """
 IPVS = "ip link add kube-ipvs0 type bridge; ip address add 172.30.0.200/32 dev kube-ipvs0"
 ANNOUNCE = f"ip address add 172.30.0.200/32 metric {SERVICE_METRIC} valid_lft 600 preferred_lft 0 dev"
+POD_SOURCES = "iptables -P FORWARD DROP; iptables -A FORWARD -s 10.32.0.0/16 -j ACCEPT"
+NODE_SOURCES = "iptables -A FORWARD -s 172.30.0.0/28 -j ACCEPT"
+NFT_POD_SOURCES = (
+    "nft 'table ip host { chain pass { type filter hook forward priority 0; policy drop; "
+    "ip saddr { 10.32.0.0/16, 172.30.0.0/28 } accept; }; }'"
+)
+CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOUNCE} eth0; {NFT_POD_SOURCES}"
 
 
 @pytest.mark.parametrize(
@@ -69,12 +76,20 @@ ANNOUNCE = f"ip address add 172.30.0.200/32 metric {SERVICE_METRIC} valid_lft 60
         ("ip route add 172.30.1.0/24 via 172.30.0.254 mtu 1400", "mtu-too-large: mtu = 1350"),
         ("ip6tables -P FORWARD DROP", "firewall-drops-pods: ip6tables -A FORWARD"),
         ("iptables -A OUTPUT -p udp -j REJECT", "firewall-drops-tunnel: iptables -I OUTPUT"),
+        (NFT_POD_SOURCES, ""),
+        (NFT_CLOSED, "firewall-drops-services: nft insert rule ip host pass ct status dnat accept"),
+        (f"{NFT_CLOSED}; nft insert rule ip host pass ct status dnat accept", ""),
+        (f"{NFT_CLOSED}; nft insert rule ip host pass tcp dport 443 accept", ""),
+        (f"{NFT_CLOSED}; nft insert rule ip host pass ip saddr 172.30.0.0/24 accept", ""),
+        (CLOSED, "firewall-drops-services: iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT"),
+        (f"{CLOSED}; iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT", ""),
+        (f"{CLOSED}; iptables -A FORWARD -p tcp --dport 443 -j ACCEPT", ""),
     ],
 )
 def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> None:
     """Each change to a host gives the finding whose kind and words are in `expected`."""
-    if shutil.which("iptables") is None:
-        pytest.skip("not installed: iptables")
+    if not (shutil.which("iptables") and shutil.which("nft")):
+        pytest.skip("not installed: iptables or nft")
 
     def findings() -> list[tuple[str, str]]:
         subprocess.run(["sh", "-ec", HEALTHY + change], check=True)

@@ -60,6 +60,13 @@ def for_pods(drop: Drop, prefix: Prefix, senders: str) -> str:
     return _nft(drop, *(f"{_FAMILIES[prefix.version]} {side} {prefix}" for side in ("saddr", "daddr")))
 
 
+def for_services(drop: Drop) -> str:
+    """Returns the command that allows forwarding the connections that kube-proxy has directed to a pod."""
+    if drop.is_iptables:
+        return _iptables(drop, "forward", "-m conntrack --ctstate DNAT")
+    return _nft(drop, "ct status dnat")
+
+
 def for_tunnel(drop: Drop, packet: Packet) -> str:
     """Returns the command that opens the UDP port of a dropped tunnel packet."""
     if drop.manager == "firewalld" and packet.hook == "input":

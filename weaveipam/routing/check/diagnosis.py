@@ -11,11 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES
-from weaveipam.routing.check.allow_rules import NODES, Drop, for_gossip, for_pods, for_tunnel
+from weaveipam.routing.check.allow_rules import NODES, Drop, for_gossip, for_pods, for_services, for_tunnel
 from weaveipam.routing.check.verdicts import Device, Packet
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
@@ -32,6 +33,8 @@ _POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
 """A fictitious pod interface for the test packets."""
 _POD_PORT = 49732
 """An arbitrary port, for which no firewall is expected to have a rule."""
+FAR_CLIENTS: Mapping[int, Address] = {4: ip_address("192.0.0.8"), 6: ip_address("2001:2::8")}
+"""Dummy addresses (RFC 7600, RFC 5180), which only a default route matches. No packet is sent to them."""
 _PREFIXES_MAX = 8
 """The most pool prefixes for which pod-to-pod packets are traced. The largest prefixes are chosen."""
 NODES_MAX = 3
@@ -112,6 +115,8 @@ class Facts:
     """The devices on these paths that have a strict reverse path filter."""
     strict_service_devices: Collection[str] = ()
     """The devices that have Service addresses and a strict reverse path filter, but not the default route."""
+    announced: Mapping[Address, Device] = field(default_factory=dict)
+    """A sample of this node's Service addresses, each with the device on which its clients arrive."""
     ipvs_answers_arp: bool = False
     """
     Whether kube-proxy's IPVS device would respond to ARP for a Service address that this node announces.
@@ -151,6 +156,7 @@ def diagnose(facts: Facts) -> list[Report]:
         _check_nat,
         _check_duplicates,
         _check_pod_firewall,
+        _check_service_firewall,
         _check_tunnel_firewall,
         _check_gossip_firewall,
     )
@@ -160,8 +166,8 @@ def diagnose(facts: Facts) -> list[Report]:
 def packets(facts: Facts) -> list[Packet]:
     """Returns test packets that this host's firewalls must allow."""
     pairs = (*_pod_packets(facts), *_node_packets(facts))
-    gossip = (packet for group in _gossip_packets(facts) for packet in group)
-    return [*(packet for _, pair in pairs for packet in pair), *_tunnel_packets(facts), *gossip]
+    groups = (*(pair for _, pair in pairs), *_client_packets(facts), *_gossip_packets(facts))
+    return [*(packet for group in groups for packet in group), *_tunnel_packets(facts)]
 
 
 def _pod_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
@@ -192,6 +198,23 @@ def _node_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]
         if path.node is not None and path.node.version == prefix.version:
             packet = Packet("forward", path.node, prefix[0], "tcp", _POD_PORT, path.to_address.device, _POD)
             yield prefix, (packet, packet._replace(destination=prefix[-1]))
+
+
+def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
+    """
+    Yields groups of test packets from a Service's outside clients, after kube-proxy has sent them to a pod.
+
+    A group has a client in the Service's subnet and a distant one, and pods of several prefixes. A problem is
+    reported only if all are dropped, because a firewall may admit only some clients on purpose.
+    """
+    largest = sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]
+    for address, device in facts.announced.items():
+        yield [
+            Packet("forward", client, prefix[-1], "tcp", _POD_PORT, device, _POD, is_dnat=True)
+            for client in (address, FAR_CLIENTS[address.version])
+            for prefix in largest
+            if prefix.version == address.version
+        ]
 
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:
@@ -380,6 +403,17 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
                 f"API server to webhooks. Let them pass: {command}"
             )
             yield Report.warning("firewall-drops-pods", why=why)
+
+
+def _check_service_firewall(facts: Facts) -> Iterator[Report]:
+    for group in _client_packets(facts):
+        if group and facts.drops.keys() >= set(group):
+            drop = facts.drops[group[0]]
+            why = (
+                f"{drop.place} drops packets from outside clients to the Services that this node announces. "
+                f"Let them pass: {for_services(drop)}"
+            )
+            yield Report.warning("firewall-drops-services", why=why)
 
 
 def _check_tunnel_firewall(facts: Facts) -> Iterator[Report]:

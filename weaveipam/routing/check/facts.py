@@ -15,7 +15,7 @@ from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_GETROUTE
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.allow_rules import Drop
-from weaveipam.routing.check.diagnosis import NODES_MAX, Facts, PathToAddress, RouteLookup
+from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, RouteLookup
 from weaveipam.routing.check.iptables_rules import FilterTable
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.verdicts import Device, Packet
@@ -31,8 +31,6 @@ PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
 _SYSCTLS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
-_FAR_CLIENT = IPv4Address("192.0.0.8")
-"""A dummy address (RFC 7600), which only a default route matches. No packet is sent to it."""
 _FIB_MATCH = {4: 0x3000, 6: 0x2000}
 """
 Flags that request the matching route itself, by IP version. IPv4 needs an extra flag to report the table.
@@ -68,6 +66,7 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
         peers = _peer_routes(netlink, view)
         addresses = read_host_addresses(netlink)
         strict_service_devices = _strict_for_services(netlink, addresses)
+        announced = _sample_services(netlink, addresses)
     remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
     devices = {path.to_address.device.name for path in remote} - {""}
     forwards = _sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
@@ -87,6 +86,7 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
         ],
         strict=[name for name in devices if _is_strict(name)],
         strict_service_devices=strict_service_devices,
+        announced=announced,
         ipvs_answers_arp=_ipvs_answers_arp(addresses, config.service_device),
         rp_filter_drops=_count_filtered(),
         connections=_sysctl("nf_conntrack_count", "netfilter") or 0,
@@ -141,12 +141,24 @@ def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
 def _strict_for_services(netlink: Netlink, addresses: HostAddresses) -> list[str]:
     """Returns the devices with Service addresses and a strict reverse path filter, but no default route."""
     devices = {held.device for held in addresses.held if isinstance(held.interface, IPv4Address)}
-    default = {device for device, _ in next_hops(netlink, IPv4Address(0), _FAR_CLIENT)}
+    default = {device for device, _ in next_hops(netlink, IPv4Address(0), FAR_CLIENTS[4])}
     links = {device: read_link(netlink, device) for device in devices - default if default}
     names = (
         socket.if_indextoname(device) for device, link in links.items() if link and link.can_reach_other_hosts
     )
     return [name for name in names if _is_strict(name)]
+
+
+def _sample_services(netlink: Netlink, addresses: HostAddresses) -> dict[Address, Device]:
+    """Returns one Service address per device and IP version, with the device on which its clients arrive."""
+    sample = {(held.device, held.interface.version): held.interface.ip for held in addresses.held}
+    announced = {}
+    for (index, version), address in sample.items():
+        if (link := read_link(netlink, index)) and link.can_reach_other_hosts:
+            announced[address] = Device(socket.if_indextoname(index), index)
+        elif (uplink := look_up(netlink, FAR_CLIENTS[version]).device).name:  # a `remote` (BGP) address
+            announced[address] = uplink
+    return announced
 
 
 def _count_filtered() -> int:

@@ -96,15 +96,15 @@ def _matches(packet: Packet, option: str, value: str) -> bool | None:  # noqa: C
         case "-p":
             return None if value.isdigit() else value in {packet.protocol, "all"}
         case "--dport" | "--dports":
-            return _has_port(value, packet.port)
+            return None if packet.is_dnat else _has_port(value, packet.port)
         case "--sport" | "--sports":
             return _has_port(value, packet.source_port)
         case "--ctstate" | "--state":
-            return "NEW" in value.split(",")
+            return "NEW" in value.split(",") or (packet.is_dnat and "DNAT" in value.split(","))
         case "--dst-type":
             return ("LOCAL" if packet.hook == "input" else "UNICAST") in value.split(",")
         case "--mark":
-            return False if value == _KUBE_PROXY_MARK else None
+            return False if value == _KUBE_PROXY_MARK and not packet.is_dnat else None
         case "--comment":
             return True
         case "-m":

@@ -35,6 +35,8 @@ _FIRST_SHORT_REGISTER = 8
 """The number of the first 4-byte register. Lower numbers refer to 16-byte registers."""
 _CONNECTION: Mapping[int, bytes] = {0: struct.pack("=I", 8), 2: bytes(4)}
 """The conntrack values of a test packet, by `NFT_CT_*` key: the state `new`, and a status without NAT."""
+_DNAT_CONNECTION: Mapping[int, bytes] = {**_CONNECTION, 2: struct.pack("=I", 0x20)}
+"""The same values with the status `IPS_DST_NAT`."""
 _UNKNOWN: Bytes = (None,) * _REGISTER_BYTES
 
 
@@ -149,7 +151,8 @@ class _Evaluation:
 
     def _connection(self, values: Mapping[int, bytes]) -> bool:
         """Loads the conntrack value with the key in attribute 2 into the register in attribute 1."""
-        return self._store(values.get(1), _CONNECTION.get(number(values[2]), _UNKNOWN))
+        connection = _DNAT_CONNECTION if self._packet.is_dnat else _CONNECTION
+        return self._store(values.get(1), connection.get(number(values[2]), _UNKNOWN))
 
     def _payload(self, values: Mapping[int, bytes]) -> bool:
         """Loads part of a packet header. Attributes 1 to 4 are the register, header, offset and length."""
@@ -161,7 +164,8 @@ class _Evaluation:
             4: (*_UNKNOWN[:9], protocol, None, None, *addresses),
             6: (*_UNKNOWN[:6], protocol, None, *addresses),
         }
-        headers = {1: network[packet.source.version], 2: struct.pack("!HH", packet.source_port, packet.port)}
+        ports = struct.pack("!HH", packet.source_port, packet.port)
+        headers = {1: network[packet.source.version], 2: ports[:2] if packet.is_dnat else ports}
         header_bytes = headers.get(number(values[2]), ())[start : start + size]
         return self._store(values.get(1), [*header_bytes, *[None] * (size - len(header_bytes))])
 

@@ -40,6 +40,8 @@ class Packet(NamedTuple):
     incoming: Device = Device()
     outgoing: Device = Device()
     source_port: int = 49731
+    is_dnat: bool = False
+    """Whether kube-proxy has rewritten the destination. The packet's `port` and mark are then unknown."""
 
 
 class Step(NamedTuple):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
 import subprocess
 import time
 import urllib.error
@@ -64,21 +65,7 @@ class ApiServer:
         self._sign("admin", "/O=system:masters/CN=admin", "extendedKeyUsage=clientAuth")
         # The CA's path is absolute, so that a copy of the kubeconfig for another user works in any directory.
         self.kubeconfig.write_text(_KUBECONFIG.format(port=self._port, ca=self._folder.absolute() / "ca.crt"))
-        client_url, peer_url = (
-            f"http://127.0.0.1:{self._etcd_port}",
-            f"http://127.0.0.1:{self._etcd_peer_port}",
-        )
-        self._start_process(
-            "etcd",
-            "--data-dir=etcd",
-            f"--listen-client-urls={client_url}",
-            f"--advertise-client-urls={client_url}",
-            f"--listen-peer-urls={peer_url}",
-            f"--initial-advertise-peer-urls={peer_url}",
-            f"--initial-cluster=default={peer_url}",
-            "--heartbeat-interval=20",  # even a single member waits for an election before it serves
-            "--election-timeout=100",
-        )
+        self._start_etcd()
         try:
             self.start()
         except BaseException:
@@ -135,9 +122,43 @@ class ApiServer:
         """Stops the API server. etcd keeps running, so the stored objects survive."""
         self._stop_process("kube-apiserver")
 
+    def back_up(self) -> None:
+        """Copies the data of etcd for `restore`."""
+        self._processes["etcd"].send_signal(signal.SIGSTOP)
+        try:
+            shutil.copytree(self._folder / "etcd", self._folder / "backup")
+        finally:
+            self._processes["etcd"].send_signal(signal.SIGCONT)
+
+    def restore(self) -> None:
+        """Restarts etcd and the API server with the data from `back_up`, without a revision bump."""
+        self.stop()
+        self._stop_process("etcd")
+        shutil.rmtree(self._folder / "etcd")
+        (self._folder / "backup").rename(self._folder / "etcd")
+        self._start_etcd()
+        self.start()
+
     def renew_certificate(self) -> None:
         """Replaces the server's certificate. The server reloads it within a minute, or when it starts."""
         self._sign("server", "/CN=kube-apiserver", "subjectAltName=IP:127.0.0.1")
+
+    def _start_etcd(self) -> None:
+        client_url, peer_url = (
+            f"http://127.0.0.1:{self._etcd_port}",
+            f"http://127.0.0.1:{self._etcd_peer_port}",
+        )
+        self._start_process(
+            "etcd",
+            "--data-dir=etcd",
+            f"--listen-client-urls={client_url}",
+            f"--advertise-client-urls={client_url}",
+            f"--listen-peer-urls={peer_url}",
+            f"--initial-advertise-peer-urls={peer_url}",
+            f"--initial-cluster=default={peer_url}",
+            "--heartbeat-interval=20",  # even a single member waits for an election before it serves
+            "--election-timeout=100",
+        )
 
     def _is_ready(self) -> bool:
         """Returns whether the API server is ready and has created the `default` namespace."""

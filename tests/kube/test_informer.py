@@ -35,6 +35,17 @@ def test_an_old_state_never_returns() -> None:
     assert {("", "c")} == informer.objects.keys()
 
 
+def test_a_later_list_undoes_changes_that_a_backup_lacks() -> None:
+    """An object returns to its restored state, even if the server has since passed its old version."""
+    informer = offline()
+    informer.take(Changes([item("a", 5), item("b", 6)], version="7"))
+    informer.wrote(item("b", 9))
+
+    informer.take(Changes([item("a", 2), item("b", 6)], version="8"))
+
+    assert [cached["metadata"]["resourceVersion"] for cached in informer.objects.values()] == ["2", "9"]
+
+
 def test_subscribers_hear_of_objects_that_a_backup_lacks() -> None:
     """Subscribers are notified of objects that a restored backup lacks, but not of their own writes."""
     informer = offline()

@@ -155,6 +155,6 @@ async def test_a_watch_ends_when_its_bookmarks_stop() -> None:
         Client(Access(f"http://127.0.0.1:{server.port}")) as client,
         asyncio.timeout(PATIENCE_S),
     ):
-        changes = _changes(client, NODES.path(), {"resourceVersion": "0"}, bookmark_s=0.01)
+        changes = _changes(client, NODES.path(), {"resourceVersion": "0"}, 600, bookmark_s=0.01)
         assert ["BOOKMARK"] == [change async for change, _ in changes]
         over.set()

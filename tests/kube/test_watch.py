@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
+import json
 import socket
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 
 import pytest
-from aiohttp import web
+from aiohttp import test_utils, web
 
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
@@ -87,6 +89,58 @@ async def test_an_outage_hides_nothing(own_api_server: ApiServer) -> None:
         await client.create(CONFIG_MAPS, labelled("after"), "default")
         await reading
         await client.delete(CONFIG_MAPS, "after", "default")
+
+
+@pytest.mark.nightly
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # as above
+async def test_a_restore_of_etcd_hides_nothing(own_api_server: ApiServer) -> None:
+    """After etcd has returned to an earlier revision, the watch lists all objects again."""
+    async with (
+        Client(from_kubeconfig([own_api_server.kubeconfig])) as client,
+        aclosing(watched(client)) as states,
+    ):
+        await client.create(CONFIG_MAPS, labelled("restored"), "default")
+        await until(states, {"restored"})
+        own_api_server.back_up()
+        for number in range(100):  # more revisions than the server writes when it starts
+            await client.create(CONFIG_MAPS, {"metadata": {"name": f"other-{number}"}}, "default")
+        await client.delete(CONFIG_MAPS, "restored", "default")
+        await client.create(CONFIG_MAPS, labelled("lost"), "default")
+        await until(states, {"lost"})
+
+        await asyncio.to_thread(own_api_server.restore)
+
+        await until(states, {"restored"})
+        await client.create(CONFIG_MAPS, labelled("new"), "default")
+        await until(states, {"restored", "new"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("latest", "is_listed_again"), [("7", False), ("9", False), ("6", True)])
+async def test_an_interrupted_watch_lists_again_only_if_the_server_went_back(
+    latest: str, is_listed_again: bool
+) -> None:
+    """A server that still has the version of a watch gets a request for an empty list, but no full list."""
+    versions = iter(("7", latest, latest))
+
+    async def respond(request: web.Request) -> web.Response:
+        if "watch" not in request.query:
+            return web.json_response({"metadata": {"resourceVersion": next(versions)}, "items": []})
+        if next(watches) == 0:
+            return web.Response()
+        item = {"metadata": {"resourceVersion": "10"}}
+        return web.Response(text=json.dumps({"type": "ADDED", "object": item}) + "\n")
+
+    watches = itertools.count()
+    application = web.Application()
+    application.add_routes([web.get("/api/v1/configmaps", respond)])
+    async with (
+        test_utils.TestServer(application) as server,
+        Client(Access(f"http://{server.host}:{server.port}")) as client,
+        aclosing(follow(client, CONFIG_MAPS)) as changes,
+    ):
+        assert (await anext(changes)).version == "7"
+        assert (await anext(changes)).version == (latest if is_listed_again else "")
 
 
 async def test_failures_are_told_and_tried_again() -> None:

@@ -124,7 +124,9 @@ class Informer:
         for item in changes.items:
             key = key_of(item)
             self._version = max(self._version, _version(item))
-            if key not in self.objects or _version(item) > _version(self.objects[key]):
+            cached = _version(self.objects[key]) if key in self.objects else -1
+            # After a restore, a list can be newer than the cached object and yet have an older version of it.
+            if cached < _version(item) or _version(item) < cached <= int(changes.version or 0):
                 self.objects[key] = item
                 changed.append(key)
         for key in changed:

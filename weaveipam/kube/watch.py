@@ -2,7 +2,9 @@
 Lists and watches the objects of one resource type, and recovers from API server failures.
 
 If the server cannot resume a watch from the last known resource version, the objects are listed again, so no
-change is missed.
+change is missed. The server itself rejects a version that is too old. However, it accepts a version that it
+has not reached, as after an etcd restore, and then sends nothing. So the version of an interrupted watch is
+verified before the watch resumes. The jitter of the backoff spreads the nodes' requests.
 """
 
 from __future__ import annotations
@@ -55,6 +57,9 @@ that has died behind a proxy, which TCP keepalive (`weaveipam.kube.client.KEEPAL
 
 STEADY_S = 10.0
 """Seconds that a watch must last for the backoff to be reset."""
+
+_NO_OBJECTS = "weaveipam.io/matches-nothing"
+"""A label selector for a list of which only the resource version is needed."""
 
 
 class Changes(NamedTuple):
@@ -113,10 +118,17 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
         version: If `may_lag` is true, the oldest resource version that is acceptable for the first list.
     """
     backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
-    is_listed = False
+    is_listed = is_interrupted = False
     while True:
         since = time.monotonic()
         try:
+            if is_listed and is_interrupted:
+                # This list is empty, and comes from the server's cache unless that lacks the version.
+                latest = await client.listing(
+                    kind, namespace, labels=_NO_OBJECTS, fields=fields, since=version
+                )
+                is_listed = int(latest.version) >= int(version)
+                version = min(version, latest.version, key=int)
             if not is_listed:
                 listing = await client.listing(
                     kind, namespace, labels=labels, fields=fields, keep=keep, since=version if may_lag else ""
@@ -124,13 +136,16 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
                 version, is_listed = listing.version, True
                 yield Changes(listing.items, version=version)
             query = {"labelSelector": labels, "fieldSelector": fields, "resourceVersion": version}
-            async with aclosing(_changes(client, kind.path(namespace), query)) as changes:
+            duration_s = int(WATCH_S * random.uniform(0.5, 1))
+            is_interrupted, ends_at = True, time.monotonic() + duration_s
+            async with aclosing(_changes(client, kind.path(namespace), query, duration_s)) as changes:
                 async for change, item in changes:
                     version = item["metadata"]["resourceVersion"]
                     if change == "DELETED":
                         yield Changes((), (keep(item),))
                     elif change != "BOOKMARK":
                         yield Changes((keep(item),))
+            is_interrupted = abs(time.monotonic() - ends_at) > TIMEOUT_S
         except GoneError:
             is_listed = False
         except (ApiError, ConfigError) as error:
@@ -141,11 +156,10 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
 
 
 async def _changes(
-    client: Client, path: str, query: Mapping[str, str], bookmark_s: float = BOOKMARK_S
+    client: Client, path: str, query: Mapping[str, str], duration_s: int, bookmark_s: float = BOOKMARK_S
 ) -> AsyncGenerator[tuple[str, Object], None]:
     """Yields the type and object of each event of one watch request. Raises `ApiError` if it fails."""
     description = f"watching {client.access.server}{path}"
-    duration_s = int(WATCH_S * random.uniform(0.5, 1))
     query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(duration_s)}
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=duration_s + 10)
     await client.access.log_in()

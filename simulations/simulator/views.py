@@ -68,10 +68,10 @@ def has_valid_ownership(machine: Machine) -> bool:
 
 
 def members_of(machine: Machine) -> frozenset[str]:
-    """Returns the names of all members that a daemon knows, in any state, including its own name."""
+    """Returns the names of all members in a daemon's gossip, in any state, including its own name."""
     response = machine.show(GetMembers())
     assert isinstance(response, MemberList)
-    return frozenset(member.peer.name for member in response.members)
+    return frozenset(member.peer.name for member in response.members if member.is_in_gossip)
 
 
 def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tuple[Run, ...]] | None:

@@ -82,6 +82,7 @@ def members() -> None:
 
     ELECTOR marks the voting members. Pool changes, new nodes and removals need a quorum (a majority) of them.
     CLOSED marks a daemon whose removal has been agreed, but whose addresses have not yet been freed.
+    If a member has not responded since this daemon started, its time counts from that start.
 
     You can also run this command as weaveipam nodes or weaveipam peers.
     """

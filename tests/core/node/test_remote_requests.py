@@ -16,6 +16,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches
+from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
     GetReport,
@@ -23,6 +24,7 @@ from weaveipam.core.protocol.requests.remote import (
     MemberResponses,
     SilentMember,
 )
+from weaveipam.core.protocol.requests.status import GetMembers
 from weaveipam.core.protocol.values import NAMES, Loan, MemberState, Pool, PoolRange, RingId
 from weaveipam.core.state.sticky_names import name_address
 
@@ -134,6 +136,29 @@ def test_members_of_which_only_addresses_are_known_are_listed(three: Cluster) ->
         ("b", MemberState.ALIVE),
         ("c", MemberState.DEAD),
     ]
+
+
+def test_a_down_member_is_listed_after_a_restart_until_it_is_removed(three: Cluster) -> None:
+    """The member list and the status include a member that gossip no longer knows."""
+    *_, before = three.answer("a", GetMembers()).members
+    for name in "abc":
+        three.crash(name)
+    for name in "ab":
+        three.start(name)
+    three.run(20)
+
+    *_, after = three.answer("a", GetMembers()).members
+
+    assert (after.peer, after.endpoint, after.owned) == (before.peer, before.endpoint, before.owned)
+    assert (after.state, after.is_in_gossip) == (MemberState.DEAD, False)
+    assert after.seconds_in_state == pytest.approx(20, abs=1)
+    assert (three.status("a").members_alive, three.status("a").members_total) == (2, 3)
+
+    three.answer("a", RemovePeers(("c",)))
+    three.run(20)
+
+    assert [member.peer.name for member in three.answer("a", GetMembers()).members] == ["a", "b"]
+    assert three.status("a").members_total == 2
 
 
 def test_a_release_is_done_once(three: Cluster) -> None:

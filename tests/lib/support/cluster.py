@@ -296,10 +296,10 @@ class Cluster:
         return answer
 
     def states(self, name: str) -> dict[str, MemberState]:
-        """The states of all members, as one daemon sees them."""
+        """The states of all members in the gossip of one daemon."""
         answer = self.answer(name, GetMembers())
         assert isinstance(answer, MemberList)
-        return {member.peer.name: member.state for member in answer.members}
+        return {member.peer.name: member.state for member in answer.members if member.is_in_gossip}
 
     def events(self, name: str = "") -> set[str]:
         """The names of reported events: those of one daemon, or of all."""

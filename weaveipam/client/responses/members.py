@@ -22,7 +22,7 @@ class Member(Identity):
     """A member of the cluster."""
 
     endpoint: str
-    """The member's gossip address and port."""
+    """The member's gossip address and port. Empty for a dead member that this daemon has never met."""
     state: MemberState
     """The member's state, as seen by this daemon."""
     seconds_in_state: float

@@ -181,8 +181,8 @@ class RemovalPlanner:
                 that both are lost or restored together.
             now: The monotonic time, in seconds.
             wall_s: The current time, as a Unix timestamp.
-            absent: The unreachable identities that the daemon reports separately, because they are missing
-                from `members` after it has restarted.
+            absent: The unreachable identities that the daemon reports separately, because `members` has
+                only one identity for each name.
             electors: The identities of the electors (voting members).
         """
         by_uid = {node.uid: node for node in nodes}

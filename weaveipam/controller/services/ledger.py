@@ -255,7 +255,7 @@ class ServiceLedger:
             for member in await daemon.members()
             if not member["removed"] and member["state"] != "left"
         }
-        # Only the ring lists a daemon's earlier identities, and members that gossip has forgotten.
+        # Only the ring lists a daemon's earlier identities.
         owners = {(run["owner"], run["owner_incarnation"]) for run in await daemon.ring(DEFAULT_NETWORK)}
         pledgers = {identity: Pledger.of(*identity) for identity in owners.union(states)}
         self._required = pledgers.values()

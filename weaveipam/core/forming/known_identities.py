@@ -39,6 +39,9 @@ class KnownIdentities:
         """Returns the endpoints of all identities, sorted by identity."""
         return [self._endpoints[peer] for peer in sorted(self._endpoints)]
 
+    def endpoint_of(self, peer: Peer) -> Endpoint | None:
+        return self._endpoints.get(peer)
+
     def endpoints_of(self, name: str) -> set[Endpoint]:
         """Returns the endpoints of all identities that have this daemon name."""
         return {self._endpoints[peer] for peer in self._by_name.get(name, ())}

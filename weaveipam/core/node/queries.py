@@ -51,6 +51,7 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
     Status,
 )
+from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.requests import views
 from weaveipam.core.requests.address_manager import AddressManager
@@ -280,6 +281,18 @@ class Queries:
         earlier_identities = {peer for peer in self._formation.known.all() if is_earlier(peer, members)}
         return identities.union(earlier_identities, (member.peer for member in members.all()))
 
+    def _unheard(self) -> list[Peer]:
+        """
+        Returns the latest identity of each stored member that gossip does not know.
+
+        Gossip forgets a dead member after a day, and when this daemon restarts.
+        """
+        state, members = self._decisions.acceptor.state, self._gossip.members
+        stored = {*state.roster, *state.electors, *self._local.rings.owners}
+        unknown = (peer for peer in stored if peer.name != self._me.name and members.get(peer.name) is None)
+        latest = {peer.name: peer for peer in sorted(unknown)}
+        return [peer for peer in latest.values() if not self._local.trust.is_removed(peer)]
+
     def _removed(self, names: Collection[str]) -> list[Peer]:
         removed = self._decisions.acceptor.state.config.removed
         return sorted(
@@ -400,7 +413,7 @@ class Queries:
         conflicts = self._conflicts() if only_pools is None else Conflicts((), (), ())
         owners = self._owners() if only_pools is None else ()
         members = self._gossip.members
-        other_count = len(members.all()) if self._cluster_id else 0
+        other_count = len(members.all()) + len(self._unheard()) if self._cluster_id else 0
         alive_count = len(members.alive()) if self._cluster_id else 0
         return Status(
             peer=self._me,
@@ -476,22 +489,35 @@ class Queries:
         names = profiles.changed_since(query.after[0]) if query.after and query.after[1] == roster else None
         sizes = self._local.rings.sizes() if names is None else {}
         listed = (table.me, *table.all()) if names is None else filter(None, map(table.get, names))
-        rows = sorted(listed, key=lambda member: member.peer)
+        rows = [
+            MemberView(
+                row.peer,
+                row.endpoint,
+                row.state,
+                max(0.0, now - row.since),
+                sizes.get(row.peer, 0),
+                row.peer == self._me,
+                self._local.trust.is_removed(row.peer),
+                self._local.trust.is_closed(row.peer),
+                profiles.of(row.peer),
+            )
+            for row in listed
+        ]
+        rows += [
+            MemberView(
+                peer,
+                self._formation.known.endpoint_of(peer) or Endpoint("", 0),
+                MemberState.DEAD,
+                max(0.0, now - table.me.since),
+                sizes.get(peer, 0),
+                is_self=False,
+                closed=self._local.trust.is_closed(peer),
+                is_in_gossip=False,
+            )
+            for peer in (self._unheard() if names is None and self._cluster_id else ())
+        ]
         return MemberList(
-            tuple(
-                MemberView(
-                    row.peer,
-                    row.endpoint,
-                    row.state,
-                    max(0.0, now - row.since),
-                    sizes.get(row.peer, 0),
-                    row.peer == self._me,
-                    self._local.trust.is_removed(row.peer),
-                    self._local.trust.is_closed(row.peer),
-                    profiles.of(row.peer),
-                )
-                for row in rows
-            ),
+            tuple(sorted(rows, key=lambda row: row.peer)),
             self._decisions.acceptor.state.config.removed,
             (profiles.revision, roster),
             is_partial=names is not None,

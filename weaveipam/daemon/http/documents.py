@@ -366,7 +366,7 @@ def _gateway(assigned: Assigned | PoolRange) -> str | None:
 def _member(member: MemberView) -> responses.Member:
     return {
         **identity(member.peer),
-        "endpoint": str(member.endpoint),
+        "endpoint": str(member.endpoint) if member.endpoint.host else "",
         "state": member.state.name.lower(),
         "seconds_in_state": round(member.seconds_in_state, 3),
         "owned": member.owned,

@@ -54,6 +54,13 @@ def test_only_a_majority_abandons_a_member(alive: int, seconds: float, names: se
     assert members_of(dead, *others).abandoned == names
 
 
+def test_a_member_that_gossip_does_not_know_is_ignored() -> None:
+    """A restarted daemon must not treat the members that it has not heard of yet as dead."""
+    stored = MemberView(Peer("a", 1), Endpoint("", 0), MemberState.DEAD, 0, 0, is_self=False)
+
+    assert not members_of(replace(stored, is_in_gossip=False)).hosts
+
+
 def seconds_until(segment: Segment, holds: Callable[[], object]) -> float:
     """Lets time pass until a condition is true."""
     began = segment.cluster.now

@@ -99,6 +99,12 @@ class MemberView:
     """Whether the member's removal is decided, but its addresses are not reclaimed yet."""
     profile: bytes = b""
     """The member's description of its host, or empty if it is unknown."""
+    is_in_gossip: bool = True
+    """
+    False for a member that is known only from stored state, and that partial lists therefore omit.
+
+    It counts as dead since this daemon started. Its endpoint has an empty host if the two have never met.
+    """
 
 
 @dataclass(frozen=True, slots=True)

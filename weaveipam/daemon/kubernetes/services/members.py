@@ -21,7 +21,11 @@ By then, the addresses have expired in its kernel, unless the member is still ru
 
 
 class Members:
-    """The members that have neither left nor been removed. The mappings are keyed and sorted by name."""
+    """
+    The members in gossip that have neither left nor been removed. The mappings are keyed and sorted by name.
+
+    A member that a restarted daemon has not heard of yet may be alive, and is left to the discovery period.
+    """
 
     def __init__(self) -> None:
         self.hosts: dict[str, str] = {}
@@ -52,7 +56,7 @@ class Members:
         views = {
             view.peer.name: view
             for view in listing.members
-            if not view.removed and view.state is not MemberState.LEFT
+            if view.is_in_gossip and not view.removed and view.state is not MemberState.LEFT
         }
         listed = {view.peer.name for view in listing.members} if listing.is_partial else {*self.hosts, *views}
         hosts = {name: view.endpoint.host for name, view in views.items()}

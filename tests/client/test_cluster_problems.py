@@ -173,3 +173,25 @@ def test_a_document_has_all_fields_of_its_problem() -> None:
         document["steps"],
     )
     assert document == ClusterProblem.of(document).document()
+
+
+@pytest.mark.parametrize(
+    ("restarting", "silent", "kinds"),
+    [
+        ("", "c", {"no-answer", "no-quorum", "not-ready", "pool-full"}),
+        ("bc", "c", set()),
+        ("c", "c", {"not-ready"}),
+        ("bc", "cd", {"no-answer", "no-quorum", "pool-full"}),
+    ],
+)
+def test_a_restart_hides_only_what_it_explains(restarting: str, silent: str, kinds: set[str]) -> None:
+    """Members whose pod is being replaced cause no problem, but all other members still do."""
+    check = checked(
+        [Problem("owner-away", "Delete c"), Problem("no-quorum", "x")], [Problem("not-ready", "y")]
+    )
+    unanswered = [member for member in DEAD if member["name"] in set(silent)]
+    check |= {"findings": [], "unanswered": unanswered, "restarting": [*restarting]}
+
+    problems = combine(check, "a", [{**full_pool(8), "unreachable": 4}])
+
+    assert {problem.kind for problem in problems} == kinds

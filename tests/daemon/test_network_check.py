@@ -20,9 +20,10 @@ from weaveipam.daemon.network_check import Inspector
 from weaveipam.routing.check.server import remove_socket, serve
 
 
-async def inspected(api: Path) -> NodeNetwork:
+async def inspected(api: Path, *, on_kubernetes: bool = False) -> NodeNetwork:
     """The state after an inspection by a daemon that has just started."""
-    inspector, inspections, done = Inspector(api, restart_s=0), Inspections(), asyncio.Event()
+    inspector = Inspector(api, restart_s=0, on_kubernetes=on_kubernetes)
+    inspections, done = Inspections(), asyncio.Event()
     inspection = Inspection(Depth.HOST, 7)
 
     async def ask(request: Request) -> Response:
@@ -59,5 +60,7 @@ async def test_a_process_that_has_ended_is_a_finding_until_it_is_removed(tmp_pat
 
     (finding,) = (await inspected(tmp_path / "api.sock")).findings
     assert (finding.kind, "has exited" in finding.detail) == ("routes-stopped", True)
+    (in_pod,) = (await inspected(tmp_path / "api.sock", on_kubernetes=True)).findings
+    assert ["systemctl" in problem.detail for problem in (finding, in_pod)] == [True, False]
     remove_socket(str(tmp_path / "api.sock"))
     assert NodeNetwork() == await inspected(tmp_path / "api.sock")

@@ -17,11 +17,13 @@ from typing import TYPE_CHECKING, Any
 from weaveipam.client.silent_members import advice_for, names_of, short_names
 from weaveipam.core.protocol.finding_kinds import classify
 from weaveipam.core.protocol.findings import (
+    ABSENCE_KINDS,
     NO_ANSWER,
     NOT_READY,
     POOL_FULL,
     REQUESTS_REFUSED,
     SILENT_KINDS,
+    STARTUP_KINDS,
     Problem,
     Reference,
     without_symptoms,
@@ -86,6 +88,10 @@ def combine(
             may be omitted.
         for_services: The names of the Service pools.
     """
+    if check.get("restarting"):
+        check = _without_restarts(check)
+        # A restarting member may own the free addresses.
+        pools = [pool for pool in pools if check["unanswered"] or not pool["unreachable"]]
     # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
     problems = [*map(ClusterProblem.of, check.get("findings", ()))]
     if all(problem.kind != NO_ANSWER for problem in problems):
@@ -96,6 +102,34 @@ def combine(
     problems += [*_full_pools(pools, for_services, problems)]
     # A daemon that is not ready explains only its own rejections, and has already omitted those.
     return without_symptoms(problems, (problem for problem in problems if problem.kind != NOT_READY))
+
+
+def restart_suspects(check: Document) -> set[str]:
+    """Returns the members that are silent, or that report a problem which a restart could explain."""
+    return {member["name"] for member in check["unanswered"]} | {
+        member["name"]
+        for member in check["members"]
+        if any(report["kind"] in (*ABSENCE_KINDS, *STARTUP_KINDS) for report in member["problems"])
+    }
+
+
+def not_restarting(unanswered: Iterable[Document], restarting: Collection[str]) -> list[Document]:
+    """Returns the silent members that no restart explains. An earlier identity never returns."""
+    return [member for member in unanswered if member["name"] not in restarting or member.get("earlier")]
+
+
+def _without_restarts(check: Document) -> Document:
+    """Returns `check` without the silent members and the reports that its `restarting` members explain."""
+    unanswered = not_restarting(check["unanswered"], check["restarting"])
+    members = []
+    for member in check["members"]:
+        expected = set(() if unanswered else ABSENCE_KINDS)
+        if member["name"] in check["restarting"]:
+            expected.update(STARTUP_KINDS)
+        members.append(
+            {**member, "problems": [it for it in member["problems"] if it["kind"] not in expected]}
+        )
+    return {**check, "members": members, "unanswered": unanswered}
 
 
 def _merge_reports(members: Iterable[Document]) -> Iterator[ClusterProblem]:

@@ -1,13 +1,13 @@
 """
 Types for the cluster-wide problems that `weaveipam check` finds by inspecting Kubernetes.
 
-Only the daemon that a client queries looks for these findings. `kubernetes/check` implements `Find` and
-`Audit`, and this module provides no-op versions for daemons that run outside Kubernetes.
+Only the daemon that a client queries looks for these findings. `kubernetes/check` implements `Find`,
+`FindRestarting` and `Audit`, and this module provides no-op versions for daemons outside Kubernetes.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
 from weaveipam.client.cluster_problems import ClusterProblem
@@ -53,6 +53,19 @@ class Find(Protocol):
 
 async def find_nothing(*, cached: bool = False) -> Sequence[Finding]:  # noqa: ARG001 - as `Find`
     """Returns no findings. This is the `Find` of a daemon that runs without `--kubernetes`."""
+    return ()
+
+
+FindRestarting: TypeAlias = Callable[[Collection[str]], Awaitable[Collection[str]]]
+"""
+A function that returns the members whose pod is being replaced, and whose grace period is not over.
+
+It considers the members whose state has changed recently, and those that the caller names.
+"""
+
+
+async def find_none_restarting(_suspects: Collection[str]) -> Collection[str]:
+    """Returns no members. This is the `FindRestarting` of a daemon that runs without `--kubernetes`."""
     return ()
 
 

@@ -18,12 +18,12 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
-from weaveipam.daemon.findings import Audit, Find
+from weaveipam.daemon.findings import Audit, Find, FindRestarting
 from weaveipam.daemon.host_addresses import is_local_address
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
-from weaveipam.daemon.http.check import AUDIT, FIND
+from weaveipam.daemon.http.check import AUDIT, FIND, FIND_RESTARTING
 from weaveipam.daemon.http.controller_report import routes as controller_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.netbox_report import NetBoxReport
@@ -61,6 +61,7 @@ class ApiSources(NamedTuple):
     netbox: NetBoxReport
     """The latest report from `weaveipam netbox sync`."""
     audit: Audit
+    find_restarting: FindRestarting
 
     def attach(self, app: web.Application) -> None:
         """
@@ -70,7 +71,7 @@ class ApiSources(NamedTuple):
         """
         app[WAIT_FOR_BATCH], app[ANNOUNCEMENTS] = self.wait_for_batch, self.announcements
         app[CHANGES], app[POOL_CHANGES] = self.changes, self.pool_changes
-        app[FIND], app[AUDIT] = self.find, self.audit
+        app[FIND], app[AUDIT], app[FIND_RESTARTING] = self.find, self.audit, self.find_restarting
 
 
 async def open_listeners(

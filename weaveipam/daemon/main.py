@@ -148,7 +148,8 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
             return
         config, read, opened, me = _resolve_identity(opened, config, read, lock, reporter)
         keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not key_file else None
-        inspector, claims, guard = Inspector(config.socket), ClaimWorker(), Guard(config.data_dir)
+        inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
+        claims, guard = ClaimWorker(), Guard(config.data_dir)
         inbox, warn = Inbox(), partial(_warn_unresolved, reporter)
         transport = await Transport.open(
             config.bind, inbox.deliver, allow_unassigned=True, on_unresolved=warn
@@ -298,6 +299,7 @@ def _api_sources(driver: Driver, kubernetes: KubernetesParts) -> ApiSources:
         kubernetes.find,
         NetBoxReport(),
         kubernetes.audit,
+        kubernetes.find_restarting,
     )
 
 

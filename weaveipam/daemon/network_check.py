@@ -58,10 +58,13 @@ _RETRY_DELAYS_S = (0.02, 0.5)
 """The initial and the maximum delay in seconds before a request is repeated."""
 _RESPONSE_BYTES_MAX = 1 << 20
 
-_STOPPED = (
-    "weaveipam routes {what}, so this node's routes do not follow changes. See its log, and start it again: "
-    "systemctl restart weaveipam-routes. On Kubernetes it is the container routes of the daemon's pod. If "
-    "this node needs no routes: weaveipam routes --remove"
+_STOPPED = "weaveipam routes {what}, so this node's routes do not follow changes. {advice}"
+_RESTART_UNIT = (
+    "See its log, and start it again: systemctl restart weaveipam-routes. If this node needs no routes: "
+    "weaveipam routes --remove"
+)
+_RESTART_POD = (
+    "See the log of the container routes in this node's weaveipam pod. To restart it, delete that pod"
 )
 
 
@@ -119,9 +122,10 @@ def _still_inspecting(responses: MemberResponses) -> tuple[str, ...]:
 class Inspector:
     """Runs the inspections that the node requests, and keeps the node's network findings up to date."""
 
-    def __init__(self, socket: Path, restart_s: float = RESTART_S) -> None:
+    def __init__(self, socket: Path, restart_s: float = RESTART_S, *, on_kubernetes: bool = False) -> None:
         """Creates an inspector. `socket` is the path of the daemon's own API socket."""
         self._restart_s = restart_s
+        self._advice = _RESTART_POD if on_kubernetes else _RESTART_UNIT
         self._path = socket.with_name(ROUTES_SOCKET_NAME)
         self._queued: dict[Depth, list[Inspection]] = {depth: [] for depth in Depth}
         self._due = {depth: asyncio.Event() for depth in Depth}
@@ -215,7 +219,9 @@ class Inspector:
             what = f"sent no valid response at {self._path} ({error})"
         else:
             return network
-        return NodeNetwork(findings=(Problem("routes-stopped", _STOPPED.format(what=what)),))
+        return NodeNetwork(
+            findings=(Problem("routes-stopped", _STOPPED.format(what=what, advice=self._advice)),)
+        )
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         loop = asyncio.get_running_loop()

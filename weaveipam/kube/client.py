@@ -385,6 +385,10 @@ class ApiUnreachableError(ApiError):
     """The API server did not respond in time, could not be reached, or has an untrusted certificate."""
 
 
+class UnauthorizedError(ApiError):
+    """The API server does not accept the client's token or certificate."""
+
+
 class ForbiddenError(ApiError):
     """The client lacks an RBAC permission. The message identifies it."""
 
@@ -411,6 +415,7 @@ class InvalidError(ApiError):
 
 _BY_STATUS = {
     400: InvalidError,
+    401: UnauthorizedError,
     403: ForbiddenError,
     404: NotFoundError,
     409: ConflictError,

@@ -24,7 +24,12 @@ from weaveipam.cli.common import (
 )
 from weaveipam.cli.output import Lines, Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
-from weaveipam.client.cluster_problems import ClusterProblem, problem_document, silent_problems
+from weaveipam.client.cluster_problems import (
+    ClusterProblem,
+    not_restarting,
+    problem_document,
+    silent_problems,
+)
 from weaveipam.client.sync_transport import query_of
 
 PROBLEM_COLUMNS = "kind node? detail"
@@ -104,6 +109,9 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         emit({**probed, "problems": documents}, *probe_tables(probed), *tables, facts=facts)
     else:
         emit(documents, *tables, facts=facts)
+    unanswered = {member["name"] for member in response.get("unanswered", ()) if not member.get("earlier")}
+    if skipped := ", ".join(name for name in response.get("restarting", ()) if name in unanswered):
+        print(f"notice: not checked, because the pod is being replaced: {skipped}", file=sys.stderr)
     for notice in notices():
         print(f"notice: {notice}", file=sys.stderr)
     if problems:
@@ -159,7 +167,10 @@ def _check_all(cluster_check: Mapping[str, Any]) -> list[ClusterProblem]:
     reported = {(problem.kind, problem.subject) for problem in problems}
     problems += (problem for problem in duplicates if (problem.kind, problem.subject) not in reported)
     problems += _audit(problems)
-    return [*problems, *silent_problems(silent, problems)]
+    silent_members = not_restarting(silent, cluster_check.get("restarting", ()))
+    if silent_problems(silent_members, problems):  # a member may have begun to restart since the check
+        silent_members = not_restarting(silent_members, ask("GET", "/v1/cluster/check").get("restarting", ()))
+    return [*problems, *silent_problems(silent_members, problems)]
 
 
 def _audit(earlier: Sequence[ClusterProblem]) -> list[ClusterProblem]:

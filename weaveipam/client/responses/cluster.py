@@ -265,5 +265,7 @@ class ClusterCheck(TypedDict):
     """The members that did not respond. If the list is empty, the result is complete."""
     findings: NotRequired[list[KubernetesFinding]]
     """The problems that this daemon found in Kubernetes resources."""
+    restarting: NotRequired[list[str]]
+    """The members whose Kubernetes pod is just being replaced. `problems` omits what that explains."""
     problems: NotRequired[list[ClusterProblem]]
     """All problems with each cause once, including full pools and the settings in which members differ."""

@@ -19,6 +19,10 @@ NO_ANSWER, NOT_READY, POOL_FULL = "no-answer", "not-ready", "pool-full"
 OWNER_AWAY, LEFT_OVER = "owner-away", "identity-left-over"
 SILENT_KINDS = (OWNER_AWAY, LEFT_OVER)
 """The kinds that each daemon reports when other members do not respond."""
+ABSENCE_KINDS = (*SILENT_KINDS, "no-quorum")
+"""The kinds that the other members can report while a member restarts."""
+STARTUP_KINDS = (NOT_READY, "routes-stopped")
+"""The kinds that a member can report about itself while it restarts."""
 REQUESTS_REFUSED = "requests-refused"
 OBJECT_UNSERVED = "object-unserved"
 SERVICE_UNANNOUNCED = "service-unannounced"

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
 from aiohttp import web
 
-from weaveipam.core.protocol.findings import NO_ANSWER, OWNER_AWAY, SILENT_KINDS, without_symptoms
+from weaveipam.core.protocol.findings import (
+    ABSENCE_KINDS,
+    NO_ANSWER,
+    OWNER_AWAY,
+    SILENT_KINDS,
+    without_symptoms,
+)
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
-from weaveipam.daemon.findings import Audit, Find, Finding, find_nothing
+from weaveipam.daemon.findings import Audit, Find, Finding, FindRestarting, find_none_restarting, find_nothing
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply
@@ -20,6 +26,8 @@ from weaveipam.daemon.network_check import inspect_local_host
 
 FIND: web.AppKey[Find] = web.AppKey("find")
 """The application key for the source of cluster-wide findings. If it is unset, there are none."""
+FIND_RESTARTING: web.AppKey[FindRestarting] = web.AppKey("find_restarting")
+"""The application key for the source of restarting members. If it is unset, there are none."""
 AUDIT: web.AppKey[Audit] = web.AppKey("audit")
 """The application key for the address audit. If it is unset, an audit finds nothing."""
 
@@ -34,11 +42,23 @@ def get_finder(request: web.Request) -> Find:
     return request.app.get(FIND, find_nothing)
 
 
+async def find_restarting(request: web.Request, suspects: Collection[str] = ()) -> Collection[str]:
+    """Calls the `FindRestarting` of the request's application."""
+    return await request.app.get(FIND_RESTARTING, find_none_restarting)(suspects)
+
+
 async def _check(ask: Ask, request: web.Request, _query: Fields) -> web.Response:
     """Inspects the node's network again, and then responds with all problems."""
     _, findings = await asyncio.gather(inspect_local_host(ask), get_finder(request)())
     response = await ask(GetCheck())
-    return await reply(_with_findings(response, findings) if isinstance(response, Check) else response)
+    if not isinstance(response, Check):
+        return await reply(response)
+    # The findings cover all unreachable members that are not restarting.
+    others = tuple(problem for problem in response.problems if problem.kind not in ABSENCE_KINDS)
+    is_unexplained = others != response.problems and all(finding.kind != NO_ANSWER for finding in findings)
+    if is_unexplained and await find_restarting(request):
+        response = Check(others)
+    return await reply(_with_findings(response, findings))
 
 
 def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:

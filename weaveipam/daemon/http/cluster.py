@@ -18,7 +18,7 @@ from aiohttp import web
 from ring.address import Family, format_address
 from ring.ring import Peer
 from weaveipam.client import responses
-from weaveipam.client.cluster_problems import combine, problem_document
+from weaveipam.client.cluster_problems import combine, problem_document, restart_suspects
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
 from weaveipam.core.protocol.requests.history import ENDED_MAX, FOREVER, GetHistory, History
@@ -43,9 +43,9 @@ from weaveipam.core.protocol.requests.status import (
     Status,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.findings import Find, Finding, audit_nothing
+from weaveipam.daemon.findings import Finding, audit_nothing
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.check import AUDIT, get_finder
+from weaveipam.daemon.http.check import AUDIT, find_restarting, get_finder
 from weaveipam.daemon.http.documents import (
     allocation_document,
     finding_document,
@@ -185,11 +185,11 @@ class _Handlers:
     async def check(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
         inspection = Inspection() if params["cached"] else new_inspection(Depth.HOST)
-        return await self._inspect_cluster(inspection, params["wait"], get_finder(request))
+        return await self._inspect_cluster(inspection, params["wait"], request)
 
     async def probe(self, request: web.Request, params: Fields) -> web.Response:
         """Responds like `check`, after each member has probed several other members of its own choice."""
-        return await self._inspect_cluster(new_inspection(Depth.PACKETS), params["wait"], get_finder(request))
+        return await self._inspect_cluster(new_inspection(Depth.PACKETS), params["wait"], request)
 
     async def audit(self, request: web.Request, params: Fields) -> web.Response:
         """Compares the allocations of all members with the addresses that Kubernetes reports."""
@@ -209,11 +209,13 @@ class _Handlers:
         findings = await request.app.get(AUDIT, audit_nothing)(read)
         return as_json([*map(_finding_to_json, findings)])
 
-    async def _inspect_cluster(self, inspection: Inspection, wait_s: float, find: Find) -> web.Response:
+    async def _inspect_cluster(
+        self, inspection: Inspection, wait_s: float, request: web.Request
+    ) -> web.Response:
         query = GetReport(check=True, inspection=inspection)
         replies, findings = await asyncio.gather(
             inspect_members(self.ask, AskMembers(query, wait_s=wait_s)),
-            find(cached=inspection.depth is Depth.LAST),
+            get_finder(request)(cached=inspection.depth is Depth.LAST),
         )
         if isinstance(replies, Refusal):
             return await reply(replies)
@@ -228,6 +230,8 @@ class _Handlers:
             unanswered=unanswered_members(replies),
             findings=[*map(_finding_to_json, findings)],
         )
+        if suspects := restart_suspects(document):
+            document["restarting"] = sorted(await find_restarting(request, suspects))
         me = (await expect_response(self.ask, GetStatus(()), Status)).peer
         for_services = await expect_response(self.ask, GetServicePools(with_groups=True), ServicePools)
         names = {pool.name for pool in for_services.pools}

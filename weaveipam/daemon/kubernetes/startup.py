@@ -12,7 +12,14 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.daemon.advertise import AdvertisedEndpoint
-from weaveipam.daemon.findings import Audit, Find, audit_nothing, find_nothing
+from weaveipam.daemon.findings import (
+    Audit,
+    Find,
+    FindRestarting,
+    audit_nothing,
+    find_none_restarting,
+    find_nothing,
+)
 from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
@@ -51,6 +58,7 @@ class KubernetesParts(NamedTuple):
     note_revision: Callable[[], None] | None = None
     """The callback for `Driver.on_revision`."""
     audit: Audit = audit_nothing
+    find_restarting: FindRestarting = find_none_restarting
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -117,4 +125,6 @@ async def start_kubernetes(
         ledger.wake()
 
     audit = AddressAudit(client, ask).run
-    return KubernetesParts(pods, services.poll, findings, tasks, checker.find, note_revision, audit)
+    return KubernetesParts(
+        pods, services.poll, findings, tasks, checker.find, note_revision, audit, checker.find_restarting
+    )

@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 
+from ring.ring import Peer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, slice_of
 from support.patience import PATIENCE_S
 from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
@@ -26,12 +27,15 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
+from weaveipam.core.protocol.requests.status import MemberView
+from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
-from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX
+from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, read_restarting
+from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import from_kubeconfig
@@ -310,6 +314,41 @@ async def test_a_host_that_runs_is_never_to_be_started_or_removed(site: Site) ->
         await set_pod(site.admin, DAEMON_SET, "b", state)
         finding = await site.only("no-answer", words, members)
         assert not re.search("taint|delete|remove|Start", finding.detail)
+
+
+async def test_only_a_replaced_pod_on_a_running_node_has_a_grace_period(site: Site) -> None:
+    """A member counts as restarting for a limited time, and not if its pod or its host has failed."""
+    cases = {
+        "replaced": ("True", CREATING, REPLACEMENT_S - 1),
+        "between": ("True", None, 0),
+        "overdue": ("True", CREATING, REPLACEMENT_S),
+        "podless": ("True", None, NO_POD_S),
+        "crashing": ("True", CRASHING, 0),
+        "running": ("True", RUNNING, 0),
+        "down": ("Unknown", CREATING, 0),
+    }
+    members = []
+    for name, (ready, state, down_s) in cases.items():
+        await set_node(site.admin, name, ready)
+        await set_pod(site.admin, DAEMON_SET, name, state)
+        members.append(
+            MemberView(Peer(name, 1), Endpoint(name, 1), MemberState.DEAD, down_s, 0, is_self=False)
+        )
+
+    async with asyncio.timeout(PATIENCE_S):
+        while await read_restarting(site.daemon, members, cases) != {"replaced", "between"}:  # noqa: ASYNC110 - a cache
+            await asyncio.sleep(0.05)
+    alive = [replace(member, state=MemberState.ALIVE, seconds_in_state=3600) for member in members]
+    assert await read_restarting(site.daemon, alive, ("replaced", "between")) == {"replaced"}
+
+
+async def test_an_invalid_token_needs_a_restart(site: Site) -> None:
+    """If the API server rejects the pod's token, the advice is to replace the pods."""
+    async with Client(replace(site.daemon.access, token="expired")) as client:  # noqa: S106 - no secret
+        (finding,) = await scan_cluster(client, None, ONE, PATIENCE_S)
+
+    assert "(401)" in finding.cause
+    assert finding.cure.startswith("Run `kubectl -n kube-system rollout restart daemonset/weaveipam ")
 
 
 async def test_the_advice_follows_the_node(site: Site) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
 from weaveipam.core.protocol.requests import Ask
@@ -21,6 +21,7 @@ from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, Membe
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, api_failure_finding, scan_cluster
+from weaveipam.daemon.kubernetes.check.nodes import read_restarting
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -49,6 +50,8 @@ RECENT_S = 60.0
 """Seconds for which the web UI may be served a cached result."""
 WAIT_S = 5.0
 """Seconds for which the web UI waits for a scan if the cached result is too old."""
+RESTARTING_TIMEOUT_S = 2.0
+"""The timeout for finding the members that are restarting, in seconds."""
 
 
 class Checker:
@@ -102,6 +105,15 @@ class Checker:
         if time.monotonic() >= self._scanned_at + RECENT_S and not self._is_idle("page"):
             return [api_failure_finding(f"The API server did not respond within {WAIT_S:g} s.")]
         return self._findings
+
+    async def find_restarting(self, suspects: Collection[str]) -> Collection[str]:
+        """Implements `FindRestarting`. No member gets a grace period if the API server does not respond."""
+        member_list = await self._ask(GetMembers())
+        if isinstance(member_list, MemberList):
+            with suppress(ApiError, ConfigError, TimeoutError):
+                async with asyncio.timeout(RESTARTING_TIMEOUT_S):
+                    return await read_restarting(self._client, member_list.members, suspects)
+        return ()
 
     def counts(self) -> dict[str, int] | None:
         """
@@ -160,6 +172,8 @@ class Checker:
             member.peer.name for member in member_list.members if member.closed and member.owned
         }
         names = frozenset((*latest, *unreachable))
+        if unreachable:
+            unreachable.difference_update(await self.find_restarting(()))
         pools = tuple(use.pool for use in uses.pools)
         return Members(
             names,

@@ -18,11 +18,12 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
-from weaveipam.daemon.kubernetes.check.controller import APPLY, ControllerState, read_controller
+from weaveipam.daemon.kubernetes.check.controller import APPLY, NAME, ControllerState, read_controller
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, ForbiddenError
+from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, ForbiddenError, UnauthorizedError
+from weaveipam.kube.discovery import DAEMON_SET
 
 T = TypeVar("T")
 
@@ -44,7 +45,7 @@ class Members(NamedTuple):
     names: frozenset[str] = frozenset()
     """The names of all members that have not been removed."""
     unreachable: tuple[str, ...] = ()
-    """The names of the unreachable members."""
+    """The names of the unreachable members, except those whose pod is just being replaced."""
     earlier_identities: tuple[str, ...] = ()
     """
     The identities that members had before they lost their state, and that were never removed.
@@ -100,7 +101,7 @@ async def scan_cluster(
         members.unreachable, states.result(), newcomers.result(), namespace, has_controller=has_controller
     )
     return [
-        *_failure_findings(failures),
+        *_failure_findings(failures, namespace),
         *_add_pending_removals([*node_findings, *_earlier_identity_findings(members)], members),
         *services.findings(controller.result(), pending.result(), namespace),
         *(finding for task in others for finding in task.result()),
@@ -113,13 +114,19 @@ def api_failure_finding(cause: str) -> Finding:
     return Finding(UNCHECKED, cure, cause)
 
 
-def _failure_findings(failures: dict[str, Exception]) -> Iterator[Finding]:
+def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterator[Finding]:
     """Yields a finding for the checks that could not run. `failures` has their errors, by check name."""
     if not failures:
         return
     parts = sorted(failures, key=str.lower)
     cause = f"This daemon could not check {', '.join(parts)}: {failures[parts[0]]}"
-    if all(isinstance(error, ForbiddenError) for error in failures.values()):
+    if any(isinstance(error, UnauthorizedError) for error in failures.values()):
+        cure = (
+            f"Run `kubectl -n {namespace} rollout restart daemonset/{DAEMON_SET} deployment/{NAME}`, because "
+            "the pod's token is no longer valid, as happens when its ServiceAccount is re-created."
+        )
+        yield Finding(UNCHECKED, cure, cause)
+    elif all(isinstance(error, ForbiddenError) for error in failures.values()):
         yield Finding(UNCHECKED, f"{APPLY}, because the daemons lack an RBAC permission.", cause)
     else:
         yield api_failure_finding(cause)

@@ -14,10 +14,12 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from weaveipam.core.protocol.findings import NO_ANSWER
+from weaveipam.core.protocol.requests.status import MemberView
+from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
-from weaveipam.daemon.kubernetes.check.pods import Phase, PodState, advice, read_pods
+from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S, Phase, PodState, advice, read_pods
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client
 from weaveipam.kube.discovery import DAEMON_SET, Discovery
 from weaveipam.kube.node import OUT_OF_SERVICE, taints_of
@@ -30,6 +32,8 @@ The most unreachable members, and the most newcomers, that one scan inspects.
 
 Inspecting a node takes two API requests, one for its Node and one for its daemon's pod.
 """
+NO_POD_S = 10.0
+"""Seconds that the DaemonSet may take to create a pod after the previous one is gone."""
 _EFFECT = "weaveipam cannot assign addresses there."
 _PORT = "6783 or your ports.gossip"
 
@@ -68,6 +72,32 @@ async def read_nodes(client: Client, names: Sequence[str]) -> dict[str, NodeStat
     return dict(
         zip(inspected, await asyncio.gather(*(_read_node(client, name) for name in inspected)), strict=True)
     )
+
+
+async def read_restarting(
+    client: Client, members: Sequence[MemberView], suspects: Collection[str]
+) -> set[str]:
+    """
+    Returns the members whose pod is being replaced on a running Node. API client errors propagate.
+
+    Only members whose state is newer than `REPLACEMENT_S` are inspected, and live members among `suspects`.
+    So a member that stays down is reported after that time, even if its pod is replaced again and again.
+    """
+    down_s: dict[str, float] = {}
+    alive = []
+    for member in members:
+        name, is_recent = member.peer.name, member.seconds_in_state < REPLACEMENT_S
+        if member.state is not MemberState.ALIVE and is_recent:
+            down_s[name] = member.seconds_in_state
+        elif member.state is MemberState.ALIVE and (is_recent or name in suspects):
+            alive.append(name)
+    states = await read_nodes(client, [*down_s, *sorted(alive, key=lambda name: name not in suspects)])
+    return {
+        name
+        for name, (host, pod) in states.items()
+        if host is Host.RUNNING
+        if pod.is_in_replacement or (pod.phase is Phase.MISSING and down_s.get(name, NO_POD_S) < NO_POD_S)
+    }
 
 
 async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:

@@ -13,6 +13,8 @@ IMAGE_PULL_S = 300.0
 """Seconds that a new pod may take to be scheduled and to pull its image."""
 START_S = 45.0
 """Seconds that a process may take to start once its container is running."""
+REPLACEMENT_S = 60.0
+"""Seconds for which a member may be unavailable while its pod is replaced, as in a rollout."""
 
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 _SIDECAR = "routes"
@@ -40,6 +42,8 @@ class PodState(NamedTuple):
     """The name of the crashing container."""
     image: str = ""
     """The image that cannot be pulled."""
+    is_in_replacement: bool = False
+    """Whether the pod is being deleted, or is younger than `REPLACEMENT_S`. Set only if it is `STARTING`."""
 
 
 async def read_pods(client: Client, application: str, node: str = "") -> list[PodState]:
@@ -65,11 +69,15 @@ def state_of(pod: Object) -> PodState:
             return PodState(Phase.NO_IMAGE, name, image=container["image"])
         if reason == "CrashLoopBackOff" or _state(container, "terminated").get("exitCode"):
             return PodState(Phase.CRASHING, name, container["name"])
-    if deleted_at := pod["metadata"].get("deletionTimestamp"):
-        return PodState(Phase.STARTING if seconds_since(deleted_at) < START_S else Phase.STUCK, name)
+    deleted_at = pod["metadata"].get("deletionTimestamp")
+    starting = PodState(
+        Phase.STARTING, name, is_in_replacement=bool(deleted_at) or age_s(pod) < REPLACEMENT_S
+    )
+    if deleted_at:
+        return starting if seconds_since(deleted_at) < START_S else PodState(Phase.STUCK, name)
     if not main or not all(_state(container, "running") for container in main):
-        return PodState(Phase.STARTING if age_s(pod) < IMAGE_PULL_S else Phase.STUCK, name)
-    return PodState(Phase.STARTING if _uptime_s(main) < START_S else Phase.RUNNING, name)
+        return starting if age_s(pod) < IMAGE_PULL_S else PodState(Phase.STUCK, name)
+    return starting if _uptime_s(main) < START_S else PodState(Phase.RUNNING, name)
 
 
 def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import select
 import socket
 import subprocess
 import time
@@ -30,6 +31,8 @@ from weaveipam.routing.services.addresses import add_request, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import OVERLAP_S
+from weaveipam.routing.services.conflict_watch import FORGET_S, LASTING_S
+from weaveipam.routing.services.gratuitous_arp import announce_addresses
 from weaveipam.routing.services.interfaces import CARRIER_S, RECOVERY_S
 from weaveipam.routing.underlay import DeviceAddress, read_underlay
 from weaveipam.system.log import PlainLog
@@ -67,9 +70,8 @@ class Node:
         self.reads_addresses = True
         self._choices: dict[Address, Choice] = {}
         self.netlink = within(namespace, Netlink)
-        self.holder = AddressHolder(
-            RoutesConfig(**options), self.netlink, PlainLog("json", Level.INFO, self.log)
-        )
+        self.reports = PlainLog("json", Level.INFO, self.log)
+        self.holder = AddressHolder(RoutesConfig(**options), self.netlink, self.reports)
 
     def reconcile(self, *choices: Choice, now: float = 0.0) -> None:
         """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
@@ -117,8 +119,10 @@ class Node:
         return within(self.namespace, ask)
 
     def close(self) -> None:
-        """Closes the socket."""
+        """Closes the sockets."""
         self.netlink.close()
+        for sockets in self.holder.conflict_watch.sockets.values():
+            sockets.close()
 
 
 @pytest.fixture
@@ -257,6 +261,82 @@ def test_a_duplicate_waits(segments: Segments, node: Node, address: str) -> None
     ip(other, f"address del {address}/{64 if address == V6 else 24} dev eth0")
 
     node.until(node.held, choice)
+
+
+def intrude(segments: Segments, node: Node, address: str) -> str:
+    """Adds a host that takes an address without a probe, and announces it. Returns its namespace."""
+    other = segments.add("other", 0, 2)
+    assert ping(node.namespace, "fd30::2", 30) is not None
+    ip(
+        other,
+        f"address add {address}/64 dev eth0 nodad" if address == V6 else f"address add {V4}/24 dev eth0",
+    )
+    within(other, lambda: announce_addresses(socket.if_nametoindex("eth0"), [ip_address(address)]))
+    return other
+
+
+def listen(node: Node, choice: Choice, since: float, seconds: float) -> float:
+    """Runs the loop in fast motion, with a daemon that leaves the address here. Returns the time."""
+    for step in range(int(seconds * 2)):
+        time.sleep(0.01)
+        node.holder.listen(since + step / 2)
+        node.read_profile(since + step / 2)
+        node.take(choice, now=since + step / 2)
+    return since + seconds
+
+
+@pytest.mark.parametrize("address", [V4, V6])
+def test_a_later_conflict_is_reported(segments: Segments, node: Node, address: str) -> None:
+    """A host that takes a held address is reported with its MAC while it has it, and the address stays."""
+    choice = local(address, probes=True)
+    node.until(node.held, choice)
+    other = intrude(segments, node, address)
+
+    now = listen(node, choice, time.monotonic(), LASTING_S + FORGET_S)
+
+    (report,) = node.reports.standing()
+    assert report.event == "service-address-conflict"
+    assert ip(other, "link show eth0")[0]["address"] in str(report)
+
+    ip(other, f"address del {address}/{64 if address == V6 else 24} dev eth0")
+    listen(node, choice, now, FORGET_S + 2)
+
+    assert not node.reports.standing()
+    assert "address-withdrawn" not in node.log.getvalue()
+    node.reconcile()  # ends the probes
+
+
+@pytest.mark.parametrize("other", ["node", "proxy"])
+def test_nodes_and_proxy_arp_are_no_conflict(segments: Segments, host: str, other: str) -> None:
+    """Another node may respond for a held address, and with `probe = false` any host may."""
+    choice = local(V4, probes=True)._replace(has_second_node=other == "node")
+    with closing(Node(host, probe=other == "node")) as node:
+        node.until(node.held, choice)
+        intrude(segments, node, V4)
+
+        listen(node, choice, time.monotonic(), 2 * LASTING_S)
+
+        assert bool(node.read_profile().conflicts) == (other == "node")
+        assert "service-address-conflict" not in node.log.getvalue()
+        node.reconcile()  # ends the probes
+
+
+def test_watching_for_conflicts_needs_no_work_for_each_address(segments: Segments, node: Node) -> None:
+    """One socket watches all addresses of a link, and a conflict reconciles only its own address."""
+    choices = [local(f"172.30.0.{number}", probes=True) for number in range(100, 201)]
+    node.until(lambda: len(node.held()) == len(choices), *choices)
+    assert len(node.holder.conflict_watch.sockets) == 1
+    node.reconcile(*choices, now=time.monotonic())
+    count = node.holder.reconciled
+    intrude(segments, node, V4)
+
+    select.select(node.holder.conflict_watch.sockets.values(), [], [], 60)
+    assert node.holder.listen(time.monotonic())
+    node.take(*choices, now=time.monotonic())
+
+    assert node.holder.reconciled == count + 1
+    node.reconcile(now=time.monotonic())
+    assert not node.holder.conflict_watch.sockets
 
 
 def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> None:

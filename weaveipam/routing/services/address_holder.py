@@ -40,6 +40,7 @@ from weaveipam.routing.services.addresses import (
 from weaveipam.routing.services.calico import CalicoGuard, Detection, addresses_in, refusal, risk_report
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import Actions, Claims
+from weaveipam.routing.services.conflict_watch import ConflictWatch
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
 from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE, Interfaces
 from weaveipam.routing.services.probe_sockets import AddressProber
@@ -97,6 +98,7 @@ class AddressHolder:
         self.interfaces = Interfaces(config, netlink)
         self._claims = Claims()
         self._prober = AddressProber()
+        self.conflict_watch = ConflictWatch()
         self.own: frozenset[Address] = frozenset()
         """The host's own addresses, as of the last `read_profile`."""
         self._dummies: set[int] = set()
@@ -194,6 +196,10 @@ class AddressHolder:
         """Returns whether this object believes that the host has an address in this place."""
         return assigned in self._known.held
 
+    def listen(self, now: float) -> bool:
+        """Reads the sockets of `conflict_watch`, and returns whether `reconcile` has an address to probe."""
+        return self.conflict_watch.read({link.hardware for link in self.interfaces.links.values()}, now)
+
     def repeat_arp(self, now: float) -> None:
         """Announces all local addresses again, because another node may have announced them meanwhile."""
         for assigned in self._announced:
@@ -212,21 +218,23 @@ class AddressHolder:
         `choices` and `calico` must come from the daemon's response to the profile that the last
         `read_profile` returned. `changed` are the addresses whose choice differs from that in the last call.
         """
-        scope = {*changed, *self._in_progress}
+        scope = {*changed, *self._in_progress, *self.conflict_watch.suspects}
         if now >= self._full_pass_at or list(calico) != self._calico or self._known.are_entangled(scope):
             scope.update(choices, self._known.places)
             self._full_pass_at, self._calico = now + FULL_PASS_S, list(calico)
         full_pass_at, self._full_pass_at = self._full_pass_at, -math.inf  # in case the kernel fails
         ordered = sorted(scope, key=lambda address: (address.version, int(address)))
         self._host_addresses = self._known.within(ordered)
-        due_at = self._reconcile_within({key: choices[key] for key in ordered if key in choices}, now)
+        due_at = self._reconcile_within(scope, {key: choices[key] for key in ordered if key in choices}, now)
         self._in_progress = {*self._claims.addresses, *self._failures, *self._unannounced, *self._at_risk}
         self._full_pass_at, self._has_read = full_pass_at, False
         self.reconciled += len(scope)
         return due_at
 
-    def _reconcile_within(self, by_address: Mapping[Address, Choice], now: float) -> float:
-        """Reconciles the addresses of these choices, and those in `_host_addresses`."""
+    def _reconcile_within(
+        self, scope: Iterable[Address], by_address: Mapping[Address, Choice], now: float
+    ) -> float:
+        """Reconciles the addresses in `scope`, given their choices and their part of `_host_addresses`."""
         held = {assigned.interface.ip for assigned in self._host_addresses.held}
         reported = {*self._failures}, dict(self._claims.conflicts)
         # Forget the failures that have expired, or whose address no Service has any more.
@@ -256,6 +264,7 @@ class AddressHolder:
                 self._start_arp(assigned, now)
         self._arp.send_due(now)
         self._warn(by_address.values(), now)
+        self._watch_for_conflicts(scope, desired, now)
         is_moved = held != {address for address in (*by_address, *held) if address in self._known.places}
         if is_moved or reported != ({*self._failures}, self._claims.conflicts):
             return now  # the profile has changed, so the daemon needs a new report
@@ -373,6 +382,8 @@ class AddressHolder:
         local = [
             choices[address] for address in link_of if address in choices and not choices[address].is_remote
         ]
+        suspects = self.conflict_watch.suspects
+        local = [choice._replace(rechecks=True) if choice.address in suspects else choice for choice in local]
         devices = {
             choice.address: link.name
             for choice in local
@@ -394,6 +405,20 @@ class AddressHolder:
         if actions.to_probe or report:
             self._log.update("probes", report)
         return actions
+
+    def _watch_for_conflicts(
+        self, scope: Iterable[Address], desired: Mapping[DeviceAddress, Choice], now: float
+    ) -> None:
+        """Watches the local addresses that stay here and may be probed, and reports their conflicts."""
+        devices = {
+            choice.address: target.device
+            for target, choice in desired.items()
+            if self._config.probe and not (choice.is_remote or choice.skips_dad)
+            if self.interfaces.links[target.device].hardware
+        }
+        self.conflict_watch.watch(scope, devices)
+        choices = {choice.address: choice for choice in desired.values()}
+        self._log.update_all("conflict", self.conflict_watch.review(choices, now))
 
     def _withdraw(
         self,

@@ -46,6 +46,8 @@ class Choice(NamedTuple):
     """
     Whether to keep probing for another holder after adding the address, because this node may be isolated.
     """
+    has_second_node: bool = False
+    """Whether the other host that responds for the address is a node of this cluster."""
 
 
 class Choices:
@@ -117,6 +119,7 @@ def _parse_choice(entry: Any, own_name: str) -> Choice:
         previous=ip_address(entry["previous"]) if entry["previous"] else None,
         is_own=entry["owner"] == own_name,
         is_fast=entry.get("is_fast", False),
+        has_second_node=bool(entry.get("second")),
         rechecks=entry.get("rechecks", False),
         **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad", "reason")},
     )

@@ -193,12 +193,11 @@ class Announcer:
             self._due_at, self._read_at, self._choices.since = 0.0, -math.inf, None
 
     def _wait(self, holder: AddressHolder, changes: LinkEvents) -> None:
-        """Waits for a change in the daemon's response, the probe results or a link, or for a timer."""
+        """Waits for a change in the daemon's response, the probe results or a link, a conflict or a timer."""
         until = min(self._due_at, self._read_due_at)
-        while ready := select.select(
-            [self._wake_reader, changes], [], [], max(0.0, until - time.monotonic())
-        )[0]:
-            is_relevant = self._consume(holder, changes)
+        sources: list[Any] = [self._wake_reader, changes, *holder.conflict_watch.sockets.values()]
+        while ready := select.select(sources, [], [], max(0.0, until - time.monotonic()))[0]:
+            is_relevant = self._consume(holder, changes) | holder.listen(time.monotonic())
             if self._wake_reader in ready:
                 self._wake_reader.recv(4096)
             if is_relevant or self._wake_reader in ready or time.monotonic() >= until:

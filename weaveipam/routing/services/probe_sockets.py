@@ -198,6 +198,10 @@ class ProbeSockets:
                 self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._name.encode())
             self.close = stack.pop_all().close
 
+    def fileno(self) -> int:
+        """Returns the descriptor that becomes readable when `responses` has packets."""
+        return self._listener.fileno()
+
     def probe_segment(self, address: Address, *, is_held: bool = False) -> None:
         """Probes the whole segment for an address. `is_held` means that this host has the address too."""
         if self._is_arp or not is_held:

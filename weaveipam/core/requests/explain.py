@@ -189,7 +189,7 @@ def why_service_pool_unavailable(local: LocalState, query: AddressQuery, request
     Before a client other than the Service controller can use such a pool, the daemon must register the pool
     as shared with the API server (see `state.service_guard`).
     """
-    if request.dry_run or MANAGED_BY_SERVICES in request.labels:
+    if not local.pools.for_services or request.dry_run or MANAGED_BY_SERVICES in request.labels:
         return None
     for name in (pool_slice.pool for pool_slice in query.slices):
         if name in local.pools.for_services and not local.service_guard.admit(name):

@@ -218,6 +218,11 @@ class Client:
             if not query["continue"]:
                 return Listing(items, page["metadata"]["resourceVersion"])
 
+    async def count(self, kind: Kind) -> int:
+        """Returns the approximate number of objects in all namespaces, without reading them."""
+        page = await self._call("GET", kind.path(), {"limit": "1"})
+        return len(page.get("items") or ()) + int(page["metadata"].get("remainingItemCount", 0))
+
     async def pages(self, kind: Kind, size: int = PAGE) -> AsyncIterator[list[Object]]:
         """
         Yields the objects in all namespaces, page by page.

@@ -51,6 +51,7 @@ _NAMES = {
     Kind("kubernetes", "critical"): """
         controller-down service-pending service-unannounced object-unserved daemon-missing key-missing
         pools-not-applied cluster-object-missing policies-not-enforced duplicate-ip unallocated-ip
+        pod-without-network
     """,
     Kind("kubernetes", "warning"): """
         migration-pending kubernetes-unchecked

@@ -31,7 +31,7 @@ from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
-from weaveipam.daemon.kubernetes.check import controller, services
+from weaveipam.daemon.kubernetes.check import controller, nodes, sandboxes, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, read_restarting
@@ -43,6 +43,7 @@ from weaveipam.kube.client import (
     CONFIG_MAPS,
     DAEMON_SETS,
     DEPLOYMENTS,
+    EVENTS,
     LEASES,
     NODES,
     PODS,
@@ -92,6 +93,11 @@ class Site:
         except NotFoundError:
             await self.admin.create(LEASES, {"metadata": {"name": NAME}, "spec": spec}, NAMESPACE)
 
+    async def set_arguments(self, *arguments: str) -> None:
+        """Sets the arguments of the DaemonSet's container."""
+        spec = {"containers": [{"name": "weaveipam", "image": IMAGE, "args": arguments}]}
+        await self.admin.patch(DAEMON_SETS, DAEMON_SET, {"spec": {"template": {"spec": spec}}}, NAMESPACE)
+
     async def service(self, name: str, of_class: str | None = None) -> None:
         """Creates a Service of the type LoadBalancer."""
         spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "loadBalancerClass": of_class}
@@ -103,7 +109,7 @@ async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
     """Reinstalls the objects, and deletes those of earlier tests."""
     access = from_kubeconfig([any_kubeconfig])
     async with Client(access) as admin:
-        for kind, namespace in ((PODS, NAMESPACE), (NODES, None), (SERVICES, "default")):
+        for kind, namespace in ((PODS, NAMESPACE), (EVENTS, NAMESPACE), (NODES, None), (SERVICES, "default")):
             for item in (await admin.listing(kind, namespace)).items:
                 if item["metadata"]["name"] != "kubernetes":
                     await admin.delete(kind, item["metadata"]["name"], namespace)
@@ -399,6 +405,75 @@ async def test_a_node_that_never_had_a_daemon(site: Site) -> None:
     change = {"status": {"desiredNumberScheduled": 3}}
     await site.admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE, part="status")
     await site.only("daemon-missing", "no pod for 1 of its nodes")
+
+
+async def test_a_node_that_the_daemon_set_excludes(site: Site) -> None:
+    """A Linux Node without a daemon pod is reported once it is not new, unless it has another pod network."""
+    await site.set_arguments("--install-cni")
+    for name, system in (("own", "linux"), ("tainted", "linux"), ("windows", "windows")):
+        await site.admin.create(NODES, {"metadata": {"name": name, "labels": {"kubernetes.io/os": system}}})
+        message = "" if name == "own" else "container runtime network not ready: NetworkReady=false"
+        status = {"conditions": [{"type": "Ready", "status": str(not message), "message": message}]}
+        await site.admin.patch(NODES, name, {"status": status}, part="status")
+    assert [] == await site.scan_cluster()
+
+    (found,) = await nodes.excluded_findings(site.daemon, ONE.names, new_s=0.0)
+    assert ("daemon-missing", ("tainted",)) == (found.kind, found.nodes)
+
+
+SETUP = 'Failed to create pod sandbox: rpc error: failed to setup network for sandbox "0a1b": '
+NO_PLUGIN = f'{SETUP}plugin type="weaveipam-veth" failed (add): failed to find plugin "weaveipam-veth"'
+
+
+async def wait_for_sandbox(site: Site, name: str, *events: tuple[str, str], node: str = "a") -> None:
+    """Creates a pod without an address, and its kubelet's events, which are one second apart."""
+    await set_pod(site.admin, name, node, CREATING)
+    pod = await site.admin.get(PODS, f"{name}-{node}", NAMESPACE)
+    about = {"kind": "Pod", **{key: pod["metadata"][key] for key in ("namespace", "name", "uid")}}
+    for second, (reason, message) in enumerate(events):
+        times = dict.fromkeys(("firstTimestamp", "lastTimestamp"), f"2020-01-01T00:00:{second:02}Z")
+        event = {
+            "metadata": {"generateName": name},
+            "involvedObject": about,
+            "source": {"component": "kubelet"},
+        }
+        await site.admin.create(EVENTS, {**event, **times, "reason": reason, "message": message}, NAMESPACE)
+
+
+async def stuck_pods(site: Site, *names: str) -> list[sandboxes.StuckPod]:
+    """Waits until exactly these pods are stuck, however new they are. The server's cache of pods can lag."""
+    until = time.monotonic() + PATIENCE_S
+    while True:
+        stuck = await sandboxes.read_stuck(site.daemon, failing_s=0.0)
+        if [f"{NAMESPACE}/{name}-a" for name in names] == [pod.name for pod in stuck]:
+            return stuck
+        assert time.monotonic() < until, stuck
+
+
+async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
+    """Pods with the same error share a finding. Those that wait for a volume or an image have none."""
+    await site.set_arguments("--install-cni")
+    failed = "FailedCreatePodSandBox"
+    await wait_for_sandbox(site, "volume", ("FailedMount", "the network plugin of the volume is missing"))
+    await wait_for_sandbox(site, "pause", (failed, 'failed to get sandbox image "pause"'))
+    await wait_for_sandbox(site, "image", (failed, NO_PLUGIN), ("Pulling", "Pulling image"))
+    await wait_for_sandbox(site, "new", (failed, NO_PLUGIN))
+    await wait_for_sandbox(site, "rebooted", ("Started", ""), (failed, NO_PLUGIN.replace("0a1b", "2c3d")))
+    assert [] == await site.scan_cluster()
+
+    stuck = await stuck_pods(site, "new", "rebooted")
+    (found,) = sandboxes.findings(stuck, (), NAMESPACE)
+    assert found.cause.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}")
+    assert "cniBinDir" in found.cure
+    assert [] == [*sandboxes.findings(stuck, {"a"}, NAMESPACE)]
+
+
+async def test_an_add_on_ignores_other_networks(site: Site) -> None:
+    """Beside another pod network, only the errors that mention weaveipam are reported."""
+    await site.set_arguments("--no-pod-network")
+    await wait_for_sandbox(site, "other", ("FailedCreatePodSandBox", f'{SETUP}plugin type="flannel" failed'))
+    await wait_for_sandbox(site, "ours", ("FailedCreatePodSandBox", NO_PLUGIN))
+    await stuck_pods(site, "ours")
 
 
 async def test_a_missing_right_is_a_finding(site: Site) -> None:

@@ -16,7 +16,7 @@ from weaveipam.core.protocol.findings import NO_ANSWER, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, services
+from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, sandboxes, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, NAME, ControllerState, read_controller
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
@@ -31,7 +31,7 @@ UNCHECKED = "kubernetes-unchecked"
 KINDS = (
     *(services.CONTROLLER_DOWN, services.PENDING, nodes.DAEMON_MISSING),
     *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, enforcement.POLICIES, UNCHECKED),
-    *(migration.PENDING, SERVICE_UNANNOUNCED),
+    *(migration.PENDING, SERVICE_UNANNOUNCED, sandboxes.POD_STUCK),
 )
 """The kinds of findings that a scan can produce, except `NO_ANSWER`."""
 SCAN_TIMEOUT_S = 8.0
@@ -88,6 +88,8 @@ async def scan_cluster(
         pending = start(run_check("Services", services.read_pending(client), []))
         states = start(run_check("Nodes", nodes.read_nodes(client, members.unreachable), {}))
         newcomers = start(run_check("Nodes", nodes.read_newcomers(client, members.names), nodes.Newcomers()))
+        excluded = start(run_check("Nodes", nodes.excluded_findings(client, members.names), []))
+        stuck = start(run_check("pods", sandboxes.read_stuck(client), []))
         others = (
             start(run_check("the key", objects.key_findings(client, keys), [])),
             start(run_check("the ConfigMap", objects.cluster_findings(client), [])),
@@ -97,12 +99,17 @@ async def scan_cluster(
             start(run_check("Services", announcement_findings(client, announcing), [])),
         )
     namespace, has_controller = client.access.namespace, not controller.result().cure
-    node_findings = nodes.findings(
-        members.unreachable, states.result(), newcomers.result(), namespace, has_controller=has_controller
-    )
+    node_findings = [
+        *nodes.findings(
+            members.unreachable, states.result(), newcomers.result(), namespace, has_controller=has_controller
+        ),
+        *excluded.result(),
+    ]
+    explained_nodes = {name for finding in node_findings for name in finding.nodes}
     return [
         *_failure_findings(failures, namespace),
         *_add_pending_removals([*node_findings, *_earlier_identity_findings(members)], members),
+        *sandboxes.findings(stuck.result(), explained_nodes, namespace),
         *services.findings(controller.result(), pending.result(), namespace),
         *(finding for task in others for finding in task.result()),
     ]

@@ -1,8 +1,8 @@
 """
 Determines why some nodes have no responding daemon, so that the advice fits each Node and its pod.
 
-Two groups of nodes are checked: members that are unreachable, and *newcomers*, whose daemon should have
-joined the cluster but has not.
+Three groups of nodes are checked: members that are unreachable, *newcomers*, whose daemon should have joined
+the cluster but has not, and nodes that need a daemon although the DaemonSet excludes them.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import asyncio
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import Enum, auto
+from functools import partial
 from typing import NamedTuple
 
 from weaveipam.core.protocol.findings import NO_ANSWER
@@ -18,9 +19,9 @@ from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, is_pod_network
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S, Phase, PodState, advice, read_pods
-from weaveipam.kube.client import DAEMON_SETS, NODES, Client
+from weaveipam.kube.client import DAEMON_SETS, NODES, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET, Discovery
 from weaveipam.kube.node import OUT_OF_SERVICE, taints_of
 from weaveipam.kube.objects import condition_of
@@ -34,6 +35,8 @@ Inspecting a node takes two API requests, one for its Node and one for its daemo
 """
 NO_POD_S = 10.0
 """Seconds that the DaemonSet may take to create a pod after the previous one is gone."""
+NEW_NODE_S = 60.0
+"""Seconds for which a new Node may have neither a daemon pod nor a pod network."""
 _EFFECT = "weaveipam cannot assign addresses there."
 _PORT = "6783 or your ports.gossip"
 
@@ -122,6 +125,40 @@ async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
     # missing.
     scheduled_count = max(status.get("currentNumberScheduled", 0), len(names.union(members)))
     return Newcomers(overdue_states, max(0, desired_count - scheduled_count))
+
+
+async def excluded_findings(
+    client: Client, members: Collection[str], new_s: float = NEW_NODE_S
+) -> list[Finding]:
+    """
+    Returns a finding if the DaemonSet excludes Nodes that have no pod network. API client errors propagate.
+
+    The Nodes are listed only if there are more of them than the DaemonSet selects.
+    """
+    namespace = client.access.namespace
+    status = (await get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace) or {}).get("status") or {}
+    if await client.count(NODES) <= status.get("desiredNumberScheduled", 0) or not await is_pod_network(
+        client
+    ):
+        return []
+    listing = await client.listing(
+        NODES, labels="kubernetes.io/os=linux", keep=partial(_if_without_network, new_s)
+    )
+    states = await read_nodes(client, sorted({it["name"] for it in listing.items if it}.difference(members)))
+    names = tuple(name for name, state in states.items() if state == NodeState(Host.RUNNING))
+    if not names:
+        return []
+    cure = (
+        f"Compare the taints and labels in `kubectl describe node {names[0]}` with the tolerations and the "
+        f"node selector in `kubectl -n {namespace} describe daemonset/{DAEMON_SET}`."
+    )
+    cause = f"No pod can get a network on {listed(names)}, because the DaemonSet has no pod there."
+    return [Finding(DAEMON_MISSING, cure, cause, names)]
+
+
+def _if_without_network(new_s: float, node: Object) -> Object:
+    is_missing = "NetworkReady=false" in condition_of(node, "Ready").get("message", "")
+    return {"name": node["metadata"]["name"]} if is_missing and age_s(node) >= new_s else {}
 
 
 async def _read_node(client: Client, name: str) -> NodeState:

@@ -131,6 +131,10 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [list]
+  # For `weaveipam check`: why the kubelet cannot set up a pod's network.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

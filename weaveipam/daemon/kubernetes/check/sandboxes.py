@@ -1,0 +1,142 @@
+"""
+Finds the pods whose kubelet cannot set up their network, whether or not a request reaches any daemon.
+
+A pod's status does not say why it has no address, so the kubelet's events are read too. That is expensive for
+the API server, and happens only in the namespaces of pods that have been waiting for a while.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from weaveipam.core.protocol.findings import FINDINGS_MAX, REQUESTS_REFUSED, Reference, one_line
+from weaveipam.core.protocol.wording import listed
+from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
+from weaveipam.kube.client import EVENTS, PODS, Client, Object
+from weaveipam.kube.discovery import DAEMON_SET
+
+POD_STUCK = "pod-without-network"
+FAILING_S = 60.0
+"""Seconds for which a pod's network setup must have failed before it is reported."""
+NAMESPACES_MAX = 10
+"""The most namespaces whose events one scan reads. Those of the pods that were created last are chosen."""
+_MESSAGE_CHARACTERS_MAX = 500
+
+_WITHOUT_ADDRESS = "spec.nodeName!=,status.podIP=,status.phase!=Succeeded,status.phase!=Failed"
+_FAILURES = frozenset({"FailedCreatePodSandBox", "NetworkNotReady"})
+_PROGRESS = frozenset({"Pulling", "Pulled", "Created", "Started", "Failed", "BackOff"})
+"""The reasons of events about containers, which the kubelet handles only after the network is set up."""
+_ANY_NETWORK = re.compile(r"\b(network|plugin|cni)\b", re.IGNORECASE)
+"""Matches the runtimes' messages about the network, but not those about the sandbox's image or runtime."""
+_OUR_NETWORK = re.compile("weaveipam")
+_PREAMBLE = re.compile(r'^.*?\bsandbox "[0-9a-f]+": ')
+"""The start of containerd's message, which differs in each attempt."""
+_NO_PLUGIN = re.compile(
+    r"failed to find plugin|cni plugin not initialized|no CNI configuration", re.IGNORECASE
+)
+
+
+class StuckPod(NamedTuple):
+    """A pod whose network setup keeps failing."""
+
+    name: str
+    """`NAMESPACE/NAME`."""
+    node: str
+    message: str
+    """The kubelet's latest error."""
+
+
+class _Event(NamedTuple):
+    """An event of a kubelet, which may have been repeated."""
+
+    last_at: str
+    """An RFC 3339 timestamp in UTC. Such timestamps sort as text."""
+    first_at: str
+    reason: str
+    message: str
+
+
+async def read_stuck(client: Client, failing_s: float = FAILING_S) -> list[StuckPod]:
+    """Returns the pods that have been failing for `failing_s`, sorted. API client errors propagate."""
+    listing = await client.listing(PODS, fields=_WITHOUT_ADDRESS, keep=_if_waiting, since="0")
+    waiting = sorted(
+        (pod for pod in listing.items if pod and pod["age_s"] >= failing_s), key=lambda pod: pod["age_s"]
+    )
+    if not waiting:
+        return []
+    namespaces = [*dict.fromkeys(pod["namespace"] for pod in waiting)][:NAMESPACES_MAX]
+    fields = "involvedObject.kind=Pod,source=kubelet"
+    events: dict[str, list[_Event]] = {}
+    for page in await asyncio.gather(
+        *(client.listing(EVENTS, namespace, fields=fields, keep=_reduce_event) for namespace in namespaces)
+    ):
+        for item in page.items:
+            events.setdefault(item["uid"], []).append(item["event"])
+    relevant = _ANY_NETWORK if await is_pod_network(client) else _OUR_NETWORK
+    return sorted(
+        StuckPod(f"{pod['namespace']}/{pod['name']}", pod["node"], message)
+        for pod in waiting
+        if relevant.search(message := _lasting_failure(events.get(pod["uid"], ()), failing_s))
+    )
+
+
+def _if_waiting(pod: Object) -> Object:
+    """Returns the few fields that are needed, or nothing if the pod needs no address."""
+    metadata = pod["metadata"]
+    if pod["spec"].get("hostNetwork") or "deletionTimestamp" in metadata:
+        return {}
+    # The events of a static pod refer to the UID that its kubelet has assigned.
+    uid = (metadata.get("annotations") or {}).get("kubernetes.io/config.mirror", metadata["uid"])
+    names = {"namespace": metadata["namespace"], "name": metadata["name"], "node": pod["spec"]["nodeName"]}
+    return {**names, "uid": uid, "age_s": age_s(pod)}
+
+
+def _reduce_event(item: Object) -> Object:
+    created = item["metadata"]["creationTimestamp"]
+    last_at, first_at = (item.get(key) or created for key in ("lastTimestamp", "firstTimestamp"))
+    event = _Event(last_at, first_at, item.get("reason", ""), item.get("message", ""))
+    return {"uid": item["involvedObject"].get("uid", ""), "event": event}
+
+
+def _lasting_failure(events: Sequence[_Event], failing_s: float) -> str:
+    """Returns the latest error if the sandbox has failed for `failing_s` without progress, or else ""."""
+    progress_at = max((event.last_at for event in events if event.reason in _PROGRESS), default="")
+    failures = [event for event in events if event.reason in _FAILURES and event.last_at > progress_at]
+    if not failures or seconds_since(max(progress_at, min(it.first_at for it in failures))) < failing_s:
+        return ""
+    return _PREAMBLE.sub("", max(failures).message)
+
+
+def findings(
+    stuck: Sequence[StuckPod], explained_nodes: Collection[str], namespace: str
+) -> Iterator[Finding]:
+    """
+    Yields a finding for each of the most frequent errors.
+
+    Pods on the `explained_nodes` are omitted, because another finding already says what is wrong there.
+    """
+    groups: dict[str, list[StuckPod]] = {}
+    for pod in stuck:
+        if pod.node not in explained_nodes:
+            # Multus and CRI-O put the pod's name and IDs into their messages.
+            words = (word for word in pod.message.split() if word.isalpha())
+            groups.setdefault(" ".join(words), []).append(pod)
+    for pods in sorted(groups.values(), key=len, reverse=True)[:FINDINGS_MAX]:
+        names, nodes = listed([pod.name for pod in pods]), tuple(sorted({pod.node for pod in pods}))
+        subject = f"Pods {names} have" if pods[1:] else f"Pod {names} has"
+        message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
+        cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
+        if _NO_PLUGIN.search(pods[0].message):
+            cure = (
+                "Check that the Helm values podNetwork.cniBinDir and podNetwork.cniConfDir are the container "
+                f"runtime's directories. To reinstall the files, run `kubectl -n {namespace} rollout restart "
+                f"daemonset/{DAEMON_SET}`."
+            )
+            yield Finding(POD_STUCK, cure, cause, nodes)
+        else:
+            cure = f"Correct that error. To check the node, run `weaveipam check` on {nodes[0]}."
+            yield Finding(POD_STUCK, cure, cause, nodes, causes=(Reference(REQUESTS_REFUSED),))

@@ -94,6 +94,15 @@ def install_programs(
     return [*ours, *copied]
 
 
+def restore_programs(bin_dir: Path, network: NetworkKind) -> list[str]:
+    """Calls `install_programs` if a plugin that the network needs is missing, and returns those names."""
+    ours = (PROGRAM, MAIN_PROGRAM) if network is NetworkKind.VETH else (PROGRAM,)
+    missing = [name for name in (*ours, *STANDARD_PLUGINS[network]) if not (bin_dir / name).exists()]
+    if missing:
+        install_programs(bin_dir, network)
+    return missing
+
+
 def _replace_link_with_copy(path: Path, target: Path) -> None:
     """
     Makes `path` an independent file if it is a symlink or hard link to `target`.

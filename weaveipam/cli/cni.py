@@ -192,6 +192,13 @@ def install_routed_conflist(
     return install_conflist(conf_dir, Example(socket, (), NetworkKind(network), mtu, with_1_1))
 
 
+def restore_plugins_in(bin_dir: Path, network: str) -> list[str]:
+    """Reinstalls a network's missing plugins, and returns their names. Raises `OSError` or `ConfigError`."""
+    from cni.install import NetworkKind, restore_programs  # noqa: PLC0415 - keeps --help fast
+
+    return restore_programs(bin_dir, NetworkKind(network))
+
+
 def explain_unused_conflist(conf_dir: Path) -> str | None:
     """
     Explains why the container runtime ignores our conflist, and how to fix that.

@@ -10,18 +10,30 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 import click
 
-from weaveipam.cli.cni import conf_dir_option, explain_unused_conflist, install_routed_conflist, offers_1_1
+from weaveipam.cli.cni import (
+    conf_dir_option,
+    explain_unused_conflist,
+    install_routed_conflist,
+    offers_1_1,
+    restore_plugins_in,
+)
 from weaveipam.cli.common import Failure, common, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.errors import ConfigError
 from weaveipam.system.log import PlainLog
+
+PLUGINS_S = 10.0
+"""Seconds between two checks for missing CNI plugins."""
 
 ConflistInstaller = Callable[[int], Path | None]
 """
@@ -61,6 +73,12 @@ It is `install_routed_conflist`, with all other arguments bound.
 @flags_of([ROUTES.options["cni_version"]])
 @conf_dir_option
 @click.option(
+    "--restore-plugins",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Reinstall the CNI plugins of --cni-network in DIR whenever one is missing.",
+)
+@click.option(
     "--migration-labels",
     metavar="FILE",
     type=click.Path(path_type=Path),
@@ -71,7 +89,7 @@ It is `install_routed_conflist`, with all other arguments bound.
     is_flag=True,
     help="Readiness check: exit with status 0 if the process is running and all routes are installed.",
 )
-def routes(
+def routes(  # noqa: PLR0913 - one for each option
     *,
     config: Path | None,
     remove: bool,
@@ -79,6 +97,7 @@ def routes(
     install_cni: bool,
     cni_network: str,
     conf_dir: Path,
+    restore_plugins: Path | None,
     migration_labels: Path | None,
     **flags: object,
 ) -> None:
@@ -90,6 +109,8 @@ def routes(
     """
     if migration_labels and not install_cni:
         raise click.UsageError("--migration-labels needs --install-cni")
+    if restore_plugins and not install_cni:
+        raise click.UsageError("--restore-plugins needs --install-cni")
     values = {**flags, "socket": socket_flag()}
     loaded = load_or_fail(lambda: load_routes(values, os.environ, config, allow_no_pools=remove or check))
     if check:
@@ -103,7 +124,8 @@ def routes(
         installer = partial(
             install_routed_conflist, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1
         )
-        _run_routes(loaded, conf_dir, installer, migration_labels)
+        restore = partial(_restore_plugins, restore_plugins, cni_network) if restore_plugins else None
+        _run_routes(loaded, conf_dir, installer, migration_labels, restore)
     else:
         _run_routes(loaded, conf_dir, None)
 
@@ -135,13 +157,18 @@ def _remove(config: RoutesConfig) -> None:
 
 
 def _run_routes(
-    config: RoutesConfig, conf_dir: Path, installer: ConflistInstaller | None, labels: Path | None = None
+    config: RoutesConfig,
+    conf_dir: Path,
+    installer: ConflistInstaller | None,
+    labels: Path | None = None,
+    restore: Callable[[PlainLog], None] | None = None,
 ) -> None:
     """
     Runs the routing loop until SIGTERM or SIGINT.
 
     If `installer` is not None, it is called once the node is ready for pods. `labels` is the file from
-    `--migration-labels`, which delays that call until the node is labelled for migration.
+    `--migration-labels`, which delays that call until the node is labelled for migration. `restore` runs in a
+    thread of its own.
     """
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - must be imported first
 
@@ -151,6 +178,8 @@ def _run_routes(
     log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
     exit_on_thread_error()
     ready: Callable[[int], None] | None = partial(_install, installer, conf_dir, log) if installer else None
+    if restore:
+        threading.Thread(target=restore, args=(log,), name="plugins", daemon=True).start()
     checks: list[Callable[[], list[Report]]] = [partial(_cni_findings, config, conf_dir)]
     if ready and labels:
         from cni.migration import NetworkSwitch  # noqa: PLC0415 - only needed here
@@ -172,6 +201,19 @@ def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:
     """Returns a warning if weaveipam provides the pod network, but the runtime uses another configuration."""
     why = explain_unused_conflist(conf_dir) if config.pod_network else None
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
+
+
+def _restore_plugins(bin_dir: Path, network: str, log: PlainLog) -> None:
+    """Reinstalls missing CNI plugins until the process exits."""
+    while True:
+        try:
+            if missing := restore_plugins_in(bin_dir, network):
+                log(Report.info("cni-plugins-restored", plugins=", ".join(missing)))
+            log.update("plugins", None)
+        except (OSError, ConfigError) as error:
+            why = f"cannot reinstall a missing CNI plugin: {error}. Delete this node's weaveipam pod"
+            log.update("plugins", Report.error("cni-not-installed", why=why))
+        time.sleep(PLUGINS_S)
 
 
 def _install(installer: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:

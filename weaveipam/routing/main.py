@@ -147,6 +147,7 @@ class RoutesLoop:
             threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
             why = ""
             while not self._ended:
+                self._state.beat()
                 with self._route_rounds.track_round():
                     view, changed = self._owners.take()
                     if view is not None and view.known:

@@ -15,8 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
+from weaveipam.config.options import ROUTES_SOCKET_NAME
+
 NAME = "routes.json"
 """The name of the state file, in the directory of the daemon's socket."""
+HEARTBEAT_NAME = "routes.alive"
+"""The name of a file beside it that the main loop keeps creating, so that a liveness probe can delete it."""
 _REMOVED = json.dumps({"ready": False, "detail": "the routes were removed"}).encode()
 
 
@@ -69,6 +73,12 @@ class StateFile:
         self._file.truncate()
         json.dump(state._asdict(), self._file)
         self._file.flush()
+
+    def beat(self) -> None:
+        """Creates the heartbeat file, unless a file that only a restart creates again was deleted."""
+        with suppress(OSError):
+            if self._path.exists() and self._path.with_name(ROUTES_SOCKET_NAME).exists():
+                self._path.with_name(HEARTBEAT_NAME).touch()
 
     def close(self) -> None:
         """Releases the lock, which also happens when the process exits."""

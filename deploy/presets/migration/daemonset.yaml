@@ -14,6 +14,7 @@ spec:
             - --config=/etc/weaveipam/config.toml
             - --install-cni
             - --cni-network=veth
+            - --restore-plugins=/opt/cni/bin
             - --migration-labels=/var/lib/weaveipam/node-labels
           volumeMounts:
             - name: state

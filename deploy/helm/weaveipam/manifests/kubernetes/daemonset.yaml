@@ -161,6 +161,21 @@ spec:
             - --config=/etc/weaveipam/config.toml
             - --install-cni
             - --cni-network=veth
+            - --restore-plugins=/opt/cni/bin
+          # The process creates this file every 10 seconds, unless it hangs or has lost its socket.
+          startupProbe:
+            exec:
+              command: [ls, /run/weaveipam/routes.alive]
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 150
+          livenessProbe:
+            exec:
+              command: [rm, /run/weaveipam/routes.alive]
+            periodSeconds: 15
+            timeoutSeconds: 5
+            failureThreshold: 4
+            terminationGracePeriodSeconds: 2
           # Equivalent to `weaveipam routes --check`, but avoids starting Python.
           readinessProbe:
             exec:
@@ -193,6 +208,8 @@ spec:
               readOnly: true
             - name: run
               mountPath: /run/weaveipam
+            - name: cni-bin
+              mountPath: /opt/cni/bin
             - name: cni-conf
               mountPath: /etc/cni/net.d
             - name: xtables-lock

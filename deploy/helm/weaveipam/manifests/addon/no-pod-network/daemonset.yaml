@@ -25,6 +25,7 @@ spec:
         - name: routes
           args: [routes, --config=/etc/weaveipam/config.toml, --no-pod-network]
           volumeMounts:
+            - {name: cni-bin, mountPath: /opt/cni/bin, $patch: delete}
             - {name: cni-conf, mountPath: /etc/cni/net.d, $patch: delete}
             - {name: net-settings, mountPath: /host/proc/sys/net, $patch: delete}
       volumes:

@@ -16,7 +16,8 @@ from weaveipam.core.protocol.findings import FINDINGS_MAX, REQUESTS_REFUSED, Ref
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
-from weaveipam.kube.client import EVENTS, PODS, Client, Object
+from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION
+from weaveipam.kube.client import ANY_VERSION, EVENTS, PODS, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET
 
 POD_STUCK = "pod-without-network"
@@ -62,7 +63,7 @@ class _Event(NamedTuple):
 
 async def read_stuck(client: Client, failing_s: float = FAILING_S) -> list[StuckPod]:
     """Returns the pods that have been failing for `failing_s`, sorted. API client errors propagate."""
-    listing = await client.listing(PODS, fields=_WITHOUT_ADDRESS, keep=_if_waiting, since="0")
+    listing = await client.listing(PODS, fields=_WITHOUT_ADDRESS, keep=_if_waiting, since=ANY_VERSION)
     waiting = sorted(
         (pod for pod in listing.items if pod and pod["age_s"] >= failing_s), key=lambda pod: pod["age_s"]
     )
@@ -90,7 +91,7 @@ def _if_waiting(pod: Object) -> Object:
     if pod["spec"].get("hostNetwork") or "deletionTimestamp" in metadata:
         return {}
     # The events of a static pod refer to the UID that its kubelet has assigned.
-    uid = (metadata.get("annotations") or {}).get("kubernetes.io/config.mirror", metadata["uid"])
+    uid = (metadata.get("annotations") or {}).get(MIRROR_ANNOTATION, metadata["uid"])
     names = {"namespace": metadata["namespace"], "name": metadata["name"], "node": pod["spec"]["nodeName"]}
     return {**names, "uid": uid, "age_s": age_s(pod)}
 

@@ -15,22 +15,22 @@ from ring.ring import Peer, Ring, Run, Token
 
 DIVIDE_STEPS = 16
 """Possible edges of a share for each seed. So shares differ by two in sixteen at most."""
-MARK_EVERY = 1024
-"""The last of so many epochs is marked."""
+NAME_EPOCH_EVERY = 1024
+"""The last of every so many epochs signals that a grant moves a name."""
 
 
-def is_marked(run: Run) -> bool:
-    """Whether a run may be from a marked grant. Other changes reach such an epoch now and then."""
-    return run.token.epoch % MARK_EVERY == MARK_EVERY - 1
+def may_move_name(run: Run) -> bool:
+    """Whether a run may be from a grant that moves a name. Other changes reach such an epoch now and then."""
+    return run.token.epoch % NAME_EPOCH_EVERY == NAME_EPOCH_EVERY - 1
 
 
-def grant(ring: Ring, addresses: Range, owner: Peer, receiver: Peer, *, marked: bool = False) -> Ring:
+def grant(ring: Ring, addresses: Range, owner: Peer, receiver: Peer, *, moves_name: bool = False) -> Ring:
     """
     The change by which an owner transfers a range to another daemon.
 
     Within each generation all addresses get the same epoch, above all earlier ones. So there are as few runs
-    as possible. With `marked`, the epoch is the next one that `is_marked`. So every copy of the statement
-    tells the receiver that something comes with these addresses.
+    as possible. With `moves_name`, the epoch is the next one for which `may_move_name` holds. So every copy
+    of the statement tells the receiver that something comes with these addresses.
 
     Invariant: `owner` owns all of the range.
 
@@ -42,7 +42,7 @@ def grant(ring: Ring, addresses: Range, owner: Peer, receiver: Peer, *, marked: 
     runs = tuple(ring.within(addresses))
     assert sum(run.size for run in runs) == addresses.size, "a grant of addresses of no pool"
     assert all(run.owner == owner for run in runs), "a grant of somebody else's addresses"
-    return Ring.of(_lifted(runs, receiver, owner, marked=marked))
+    return Ring.of(_lifted(runs, receiver, owner, moves_name=moves_name))
 
 
 def coalesce(ring: Ring, owner: Peer, within: Range, generation_min: int = 0) -> Ring:
@@ -144,7 +144,7 @@ def _divided(addresses: Range, count: int) -> list[Range]:
     return [Range(start, stop) for start, stop in pairwise(edges) if start < stop]
 
 
-def _lifted(runs: Sequence[Run], receiver: Peer, author: Peer, *, marked: bool) -> Iterator[Run]:
+def _lifted(runs: Sequence[Run], receiver: Peer, author: Peer, *, moves_name: bool) -> Iterator[Run]:
     highest: dict[int, int] = {}
     for run in runs:
         generation, epoch = run.token
@@ -152,8 +152,8 @@ def _lifted(runs: Sequence[Run], receiver: Peer, author: Peer, *, marked: bool) 
     for run in runs:
         generation = run.token.generation
         epoch = highest[generation] + 1
-        if marked:
-            epoch += MARK_EVERY - 1 - epoch % MARK_EVERY
+        if moves_name:
+            epoch += NAME_EPOCH_EVERY - 1 - epoch % NAME_EPOCH_EVERY
         yield Run(run.start, run.stop, Token(generation, epoch), receiver, author)
 
 

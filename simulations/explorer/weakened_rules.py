@@ -57,14 +57,14 @@ class WidensRemovalWithinBallot(Rules):
 class RemovesByMajority(Rules):
     """A majority can take a removed member's addresses, although all remaining members should respond."""
 
-    def is_quorum(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
+    def all_responded(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
         return 2 * len(set(needed).intersection(responded)) > len(set(needed))
 
 
 class RemovesOnOneResponse(Rules):
     """A single response suffices to take a removed member's addresses."""
 
-    def is_quorum(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
+    def all_responded(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
         return bool(responded)
 
 

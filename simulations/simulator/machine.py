@@ -147,7 +147,7 @@ class Machine:
         """The daemon's latest identity."""
         self.identity_count = 0
         """The number of identities that the daemon has had."""
-        self.has_unmarked_allocation = False
+        self.has_uncounted_allocation = False
         """Whether peers could miss a rollback, as they have not been told of the latest allocation."""
         self.paused = False
         self.stepwise = False
@@ -527,9 +527,9 @@ class Machine:
             self._trace.note(self.name, "persist", (persist.durability, persist.delete, persist.put))
             for record in persist.put:
                 if type(record) is Leased:
-                    self.has_unmarked_allocation = True
+                    self.has_uncounted_allocation = True
                 elif type(record) is RollbackMark and record.peer == self.identity:
-                    self.has_unmarked_allocation = False
+                    self.has_uncounted_allocation = False
         if any(type(record) in {Owned, ConfigRecord} for persist in persists for record in persist.put):
             self.on_ownership(self)
         if any(

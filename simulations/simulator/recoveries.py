@@ -86,18 +86,20 @@ def is_witnessed(world: World, machine: Machine, witnesses: int) -> bool:
     """
     Returns whether at least `witnesses` running peers know of all of a daemon's allocations.
 
-    A daemon raises its *rollback mark*, a counter, after it has allocated addresses. A peer that has the
-    latest mark can therefore detect a rollback of the daemon's disk.
+    A daemon raises its *rollback counter* after it has allocated addresses. A peer that has the
+    latest counter can therefore detect a rollback of the daemon's disk.
     """
-    own_mark = _stored_mark(machine, machine.identity)
+    own_counter = _stored_counter(machine, machine.identity)
     witness_count = sum(
-        _stored_mark(other, machine.identity) == own_mark for other in world.running() if other is not machine
+        _stored_counter(other, machine.identity) == own_counter
+        for other in world.running()
+        if other is not machine
     )
-    return not machine.has_unmarked_allocation and witness_count >= witnesses
+    return not machine.has_uncounted_allocation and witness_count >= witnesses
 
 
-def _stored_mark(machine: Machine, peer: Peer) -> int:
-    """Returns the rollback mark that a host's disk has for an identity, or 0 if it has none."""
+def _stored_counter(machine: Machine, peer: Peer) -> int:
+    """Returns the rollback counter that a host's disk has for an identity, or 0 if it has none."""
     value = machine.disk.snapshot().records.get(RollbackMark(peer, 0).record_key)
     record = None if value is None else decode_record(value)
-    return record.mark if isinstance(record, RollbackMark) and record.peer == peer else 0
+    return record.counter if isinstance(record, RollbackMark) and record.peer == peer else 0

@@ -47,7 +47,7 @@ def mark_of_a(daemon: Daemon) -> int:
         opened = Store.open(Path(copy, STORE_NAME))
         opened.store.close()
     marks = (record for record in opened.records if isinstance(record, RollbackMark))
-    return max((record.mark for record in marks if record.peer.name == "a"), default=0)
+    return max((record.counter for record in marks if record.peer.name == "a"), default=0)
 
 
 def give_witnessed(trio: dict[str, Daemon], *keys: str) -> set[str]:

@@ -63,12 +63,11 @@ class Rules:
         """R3: if more members are fenced than the ballot lists, all members promise again in a new ballot."""
         return set(more) <= set(fenced)
 
-    def is_quorum(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
+    def all_responded(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
         """
         R4: every remaining member must respond before a decision takes a member's addresses.
 
-        The remaining members are those that any elector has admitted and that are not fenced. Despite its
-        name, this method requires all of them. `is_majority` defines the quorum of the electors.
+        The remaining members are those that any elector has admitted and that are not fenced.
         """
         return set(needed) <= set(responded)
 

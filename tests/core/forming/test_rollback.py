@@ -1,4 +1,4 @@
-"""Rollback marks, which reveal that a disk was restored to an earlier state."""
+"""Rollback counters, which reveal that a disk was restored to an earlier state."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from ring.ring import Peer
 from support.members import header
 from weaveipam.core.forming.rollback import (
-    MARKS_MAX,
+    COUNTERS_MAX,
     REPEAT_S,
     WITNESS_CHECK_S,
     WITNESSES,
@@ -24,7 +24,7 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.state.settings import AllocationSettings
 
 ME = Peer("me", 5)
-SETTINGS = AllocationSettings(rollback_mark_s=1.0)
+SETTINGS = AllocationSettings(rollback_counter_s=1.0)
 
 
 @dataclass
@@ -34,20 +34,20 @@ class World:
     names: tuple[str, ...] = ("a", "b", "c", "d", "e")
     me: Peer = ME
     members: Members = field(init=False)
-    marks: RollbackWitness = field(init=False)
+    counters: RollbackWitness = field(init=False)
 
     def __post_init__(self) -> None:
         self.members = Members(self.me, Endpoint("me", 1), 0.0)
         for name in self.names:
             self.hear(name, MemberState.ALIVE)
-        self.marks = RollbackWitness(self.me, SETTINGS, self.members, process=0)
+        self.counters = RollbackWitness(self.me, SETTINGS, self.members, process=0)
 
     def hear(self, name: str, state: MemberState) -> None:
         """Apply a rumour about a member."""
         self.members.hear(Rumour(Peer(name, 1), Endpoint(name, 1), state, 0), 0.0)
 
     def told(self, steps: Iterable[object]) -> set[str]:
-        """The receivers of the mark."""
+        """The receivers of the counter."""
         return {
             step.target.host
             for step in steps
@@ -55,66 +55,66 @@ class World:
         }
 
     def answer(
-        self, name: str, mark: int, proven: int = 0, before: int | None = None
+        self, name: str, counter: int, proven: int = 0, before: int | None = None
     ) -> list[TakeNewIdentity]:
-        """Lets a member reply with the mark that it has stored."""
-        told = WitnessReply(self.me, mark, 0, proven, before)
-        return self.marks.receive_reply(header(Peer(name, 1)), told, serving=True)
+        """Lets a member reply with the counter that it has stored."""
+        told = WitnessReply(self.me, counter, 0, proven, before)
+        return self.counters.receive_reply(header(Peer(name, 1)), told, serving=True)
 
 
-def test_allocations_raise_the_mark_once_in_a_while() -> None:
-    """Allocations raise the mark periodically, and the mark is on stable storage before it is sent."""
+def test_allocations_raise_the_counter_once_in_a_while() -> None:
+    """Allocations raise the counter periodically, and the counter is on stable storage before it is sent."""
     it = World()
-    it.marks.raise_soon(10.0)
-    it.marks.raise_soon(10.5)
-    assert it.marks.wake_at == 11.0
-    assert it.marks.wake(10.9) == []
-    first, *rest = it.marks.wake(11.0)
+    it.counters.raise_soon(10.0)
+    it.counters.raise_soon(10.5)
+    assert it.counters.wake_at == 11.0
+    assert it.counters.wake(10.9) == []
+    first, *rest = it.counters.wake(11.0)
 
     assert isinstance(first, Persist)
     assert (RollbackMark(ME, 1, 0),) == first.put
     assert Durability.HOST is first.durability
     assert WITNESSES == len(it.told(rest)) == len(rest)
-    assert it.marks.wake_at > 1e9
+    assert it.counters.wake_at > 1e9
 
 
-def test_the_mark_is_sent_until_it_is_confirmed() -> None:
-    """The mark is resent only to witnesses that have not confirmed it."""
+def test_the_counter_is_sent_until_it_is_confirmed() -> None:
+    """The counter is resent only to witnesses that have not confirmed it."""
     it = World()
-    it.marks.raise_soon(0.0)
-    first, *others = sorted(it.told(it.marks.wake(1.0)))
+    it.counters.raise_soon(0.0)
+    first, *others = sorted(it.told(it.counters.wake(1.0)))
     assert it.answer(first, 1) == []
-    assert set(others) == it.told(it.marks.wake(1.0 + REPEAT_S))
+    assert set(others) == it.told(it.counters.wake(1.0 + REPEAT_S))
     for witness in others:
         it.answer(witness, 1)
 
-    assert it.marks.wake(1.0 + 2 * REPEAT_S) == []
+    assert it.counters.wake(1.0 + 2 * REPEAT_S) == []
 
 
 def test_more_members_are_asked_after_a_restart() -> None:
-    """A restarted daemon asks more members, because witnesses may have been down when the mark was sent."""
+    """A restarted daemon asks more members, because witnesses may have missed the counter."""
     it = World(tuple("abcdefghij"))
-    it.marks.restore([RollbackMark(ME, 7)], 0.0)
-    asked = it.told(it.marks.ask(WITNESSES_ASKED))
-    assert it.told(it.marks.ask()) < asked
+    it.counters.restore([RollbackMark(ME, 7)], 0.0)
+    asked = it.told(it.counters.ask(WITNESSES_ASKED))
+    assert it.told(it.counters.ask()) < asked
     assert WITNESSES_ASKED == len(asked)
     for witness in asked:
-        assert not it.marks.known
+        assert not it.counters.known
         it.answer(witness, 7)
 
-    assert it.marks.known
+    assert it.counters.known
 
 
-def test_a_new_witness_gets_the_mark() -> None:
-    """A member that replaces a dead witness gets the mark, even if nothing was allocated since."""
+def test_a_new_witness_gets_the_counter() -> None:
+    """A member that replaces a dead witness gets the counter, even if nothing was allocated since."""
     it = World()
-    it.marks.raise_soon(0.0)
-    witnesses = it.told(it.marks.wake(1.0))
+    it.counters.raise_soon(0.0)
+    witnesses = it.told(it.counters.wake(1.0))
     for witness in witnesses:
         it.answer(witness, 1)
-    it.marks.wake(1.0 + REPEAT_S)
+    it.counters.wake(1.0 + REPEAT_S)
     it.hear(min(witnesses), MemberState.DEAD)
-    fresh = it.told(it.marks.wake(1.0 + REPEAT_S + WITNESS_CHECK_S))
+    fresh = it.told(it.counters.wake(1.0 + REPEAT_S + WITNESS_CHECK_S))
 
     assert 1 == len(fresh)
     assert fresh.isdisjoint(witnesses)
@@ -126,125 +126,125 @@ def test_the_witnesses_follow_from_names() -> None:
 
     Different daemons have different witnesses.
     """
-    asked = [World(me=Peer(f"n{number}", 1)).marks.ask() for number in range(20)]
-    again = [World(me=Peer(f"n{number}", 1)).marks.ask() for number in range(20)]
+    asked = [World(me=Peer(f"n{number}", 1)).counters.ask() for number in range(20)]
+    again = [World(me=Peer(f"n{number}", 1)).counters.ask() for number in range(20)]
 
     assert asked == again
     assert len({frozenset(World().told(tells)) for tells in asked}) > 3
 
 
-def test_a_restart_restores_the_marks() -> None:
-    """A restart restores the marks, but the daemon's own mark counts only for the same identity."""
+def test_a_restart_restores_the_counters() -> None:
+    """A restart restores the counters, but the daemon's own counter counts only for the same identity."""
     it = World()
-    it.marks.restore([RollbackMark(ME, 7), RollbackMark(Peer("a", 1), 3, 3, 5)], 0.0)
+    it.counters.restore([RollbackMark(ME, 7), RollbackMark(Peer("a", 1), 3, 3, 5)], 0.0)
     other = World(me=Peer("me", 6))
-    other.marks.restore([RollbackMark(ME, 7)], 0.0)
+    other.counters.restore([RollbackMark(ME, 7)], 0.0)
 
-    assert (7, 0) == (it.marks.mark, other.marks.mark)
+    assert (7, 0) == (it.counters.counter, other.counters.counter)
     a = Peer("a", 1)
-    assert [SendMessage(Endpoint("a", 1), WitnessReply(a, 3, 8, 3))] == it.marks.receive_mark(
+    assert [SendMessage(Endpoint("a", 1), WitnessReply(a, 3, 8, 3))] == it.counters.receive_counter(
         header(a), WitnessRequest(2, 2, 8, "me")
     )
 
 
 def test_a_disk_that_went_back_is_detected() -> None:
-    """A higher mark than on disk ends this identity. Marks of other identities do not count."""
+    """A higher counter than on disk ends this identity. Counters of other identities do not count."""
     it = World()
-    it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
+    it.counters.restore([RollbackMark(ME, 7, 7)], 0.0)
 
     assert [] == it.answer("a", 7, 7)
-    assert [] == it.marks.receive_reply(
+    assert [] == it.counters.receive_reply(
         header(Peer("a", 1)), WitnessReply(Peer("me", 4), 9, 0), serving=False
     )
     assert [TakeNewIdentity] == [type(step) for step in it.answer("a", 8, 7)]
 
 
-def raised(marks: RollbackWitness, at: float) -> RollbackMark:
+def raised(counters: RollbackWitness, at: float) -> RollbackMark:
     """The record on disk after an allocation."""
-    marks.raise_soon(at)
-    noted, *_ = marks.wake(at + 1.0)
+    counters.raise_soon(at)
+    noted, *_ = counters.wake(at + 1.0)
     assert isinstance(noted, Persist)
     (one,) = noted.put
     assert isinstance(one, RollbackMark)
     return one
 
 
-def test_marks_without_witnesses_hide_no_rollback() -> None:
-    """A lost proven mark is detected, however often the daemon raised its mark alone."""
+def test_counters_without_witnesses_hide_no_rollback() -> None:
+    """A lost proven counter is detected, however often the daemon raised its counter alone."""
     it = World()
-    it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
-    assert RollbackMark(ME, 8, 7) == raised(it.marks, 0.0)
+    it.counters.restore([RollbackMark(ME, 7, 7)], 0.0)
+    assert RollbackMark(ME, 8, 7) == raised(it.counters, 0.0)
     again = World()
-    again.marks.restore([raised(it.marks, 2.0)], 3.0)
+    again.counters.restore([raised(it.counters, 2.0)], 3.0)
 
     assert {(9, 7)} == {
-        (tell.message.mark, tell.message.proven)
-        for tell in again.marks.ask()
+        (tell.message.counter, tell.message.proven)
+        for tell in again.counters.ask()
         if isinstance(tell.message, WitnessRequest)
     }
     assert [] == again.answer("a", 9, 7)
-    assert RollbackMark(ME, 10, 7) == raised(again.marks, 4.0), "a knows no more than this disk"
+    assert RollbackMark(ME, 10, 7) == raised(again.counters, 4.0), "a knows no more than this disk"
     assert [TakeNewIdentity] == [type(step) for step in again.answer("b", 8, 8)]
 
 
-def test_confirmed_marks_are_proven() -> None:
-    """A confirmed mark is proven, and the next process learns the last proven mark."""
+def test_confirmed_counters_are_proven() -> None:
+    """A confirmed counter is proven, and the next process learns the last proven counter."""
     it = World()
-    it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
-    assert not it.marks.confirmed
+    it.counters.restore([RollbackMark(ME, 7, 7)], 0.0)
+    assert not it.counters.confirmed
     it.answer("a", 7, 7, before=6)
-    assert not it.marks.confirmed
+    assert not it.counters.confirmed
     it.answer("b", 7, 7, before=7)
-    assert it.marks.confirmed
+    assert it.counters.confirmed
 
-    assert RollbackMark(ME, 8, 8) == raised(it.marks, 0.0)
-    assert RollbackMark(ME, 9, 9) == raised(it.marks, 2.0)
+    assert RollbackMark(ME, 8, 8) == raised(it.counters, 0.0)
+    assert RollbackMark(ME, 9, 9) == raised(it.counters, 2.0)
     assert [TakeNewIdentity] == [type(step) for step in it.answer("c", 9, 9, before=8)], (
         "b was away when that was told"
     )
 
 
-def test_marks_are_proven_once_all_witnesses_answer() -> None:
-    """Marks are proven once all witnesses reply, so a daemon that was isolated is protected again."""
+def test_counters_are_proven_once_all_witnesses_answer() -> None:
+    """Counters are proven once all witnesses reply, so a daemon that was isolated is protected again."""
     it = World()
-    assert RollbackMark(ME, 1, 0) == raised(it.marks, 0.0)
+    assert RollbackMark(ME, 1, 0) == raised(it.counters, 0.0)
     it.answer("a", 1)
-    assert RollbackMark(ME, 2, 0) == raised(it.marks, 2.0)
+    assert RollbackMark(ME, 2, 0) == raised(it.counters, 2.0)
     for name in it.names:
         it.answer(name, 2)
 
-    assert RollbackMark(ME, 3, 3) == raised(it.marks, 4.0)
+    assert RollbackMark(ME, 3, 3) == raised(it.counters, 4.0)
 
 
-def test_a_witness_sends_the_mark_from_before_this_process() -> None:
-    """A witness keeps replying with the mark from before the asking process, until it restarts itself."""
+def test_a_witness_sends_the_counter_from_before_this_process() -> None:
+    """A witness keeps replying with the counter from before the asking process, until it restarts itself."""
     it, a = World(), Peer("a", 1)
 
-    def before(marks: RollbackWitness, mark: int, process: int) -> int | None:
-        *_, tell = marks.receive_mark(header(a), WitnessRequest(mark, mark, process, "me"))
+    def before(counters: RollbackWitness, counter: int, process: int) -> int | None:
+        *_, tell = counters.receive_counter(header(a), WitnessRequest(counter, counter, process, "me"))
         assert isinstance(tell, SendMessage)
         assert isinstance(tell.message, WitnessReply)
         return tell.message.before
 
-    assert [None, None, 3, 3] == [before(it.marks, 3, process) for process in (8, 8, 9, 9)]
-    assert 3 == before(it.marks, 4, 10)
+    assert [None, None, 3, 3] == [before(it.counters, 3, process) for process in (8, 8, 9, 9)]
+    assert 3 == before(it.counters, 4, 10)
     restarted = World()
-    restarted.marks.restore([RollbackMark(a, 4, 4, 10)], 0.0)
-    assert None is before(restarted.marks, 4, 10)
-    assert 4 == before(restarted.marks, 4, 11)
+    restarted.counters.restore([RollbackMark(a, 4, 4, 10)], 0.0)
+    assert None is before(restarted.counters, 4, 10)
+    assert 4 == before(restarted.counters, 4, 11)
 
 
-def test_a_late_mark_of_an_earlier_process_is_harmless() -> None:
+def test_a_late_counter_of_an_earlier_process_is_harmless() -> None:
     """
-    A witness ignores an earlier process's late mark.
+    A witness ignores an earlier process's late counter.
 
-    Otherwise the next process would mistake its own marks for those of another process.
+    Otherwise the next process would mistake its own counters for those of another process.
     """
     it, a = World(), Peer("a", 1)
-    for mark, process in ((3, 8), (3, 9), (5, 9), (3, 8)):
-        it.marks.receive_mark(header(a), WitnessRequest(mark, mark, process, "me"))
+    for counter, process in ((3, 8), (3, 9), (5, 9), (3, 8)):
+        it.counters.receive_counter(header(a), WitnessRequest(counter, counter, process, "me"))
 
-    assert [SendMessage(Endpoint("a", 1), WitnessReply(a, 5, 9, 5, before=3))] == it.marks.receive_mark(
+    assert [SendMessage(Endpoint("a", 1), WitnessReply(a, 5, 9, 5, before=3))] == it.counters.receive_counter(
         header(a), WitnessRequest(5, 5, 9, "me")
     )
 
@@ -254,33 +254,33 @@ def test_a_later_identity_matters_before_serving() -> None:
     it, later = World(), Peer("me", 9)
     told = WitnessReply(later, 0, 0)
 
-    ends = it.marks.receive_reply(header(Peer("a", 1)), told, serving=False)
+    ends = it.counters.receive_reply(header(Peer("a", 1)), told, serving=False)
     assert [later] == [step.later for step in ends]
-    assert [] == it.marks.receive_reply(header(Peer("a", 1)), told, serving=True)
+    assert [] == it.counters.receive_reply(header(Peer("a", 1)), told, serving=True)
 
 
-def test_a_witness_stores_the_highest_mark() -> None:
-    """A witness stores the highest mark. A later identity replaces it, and an earlier one gets no reply."""
+def test_a_witness_stores_the_highest_counter() -> None:
+    """A witness stores the highest counter. A later identity replaces it; an earlier one gets no reply."""
     it, a = World(), Peer("a", 1)
-    for mark, known in ((3, 3), (2, 3), (5, 5)):
-        *noted, tell = it.marks.receive_mark(header(a), WitnessRequest(mark, 0, 8, "me"))
+    for counter, known in ((3, 3), (2, 3), (5, 5)):
+        *noted, tell = it.counters.receive_counter(header(a), WitnessRequest(counter, 0, 8, "me"))
         assert tell == SendMessage(Endpoint("a", 1), WitnessReply(a, known, 8))
-        assert bool(noted) == (mark == known)
-    it.marks.receive_mark(header(Peer("a", 2)), WitnessRequest(0, 0, 8, "me"))
+        assert bool(noted) == (counter == known)
+    it.counters.receive_counter(header(Peer("a", 2)), WitnessRequest(0, 0, 8, "me"))
 
-    assert [] == it.marks.receive_mark(header(a), WitnessRequest(9, 0, 8, "me"))
-
-
-def test_a_mark_for_another_witness_is_ignored() -> None:
-    """A mark that is addressed to another witness is ignored, because it would look like news later."""
-    assert [] == World().marks.receive_mark(header(Peer("a", 1)), WitnessRequest(3, 0, 8, "b"))
+    assert [] == it.counters.receive_counter(header(a), WitnessRequest(9, 0, 8, "me"))
 
 
-def test_the_number_of_stored_marks_is_limited() -> None:
-    """The number of stored marks is limited. Further daemons get no reply, and are reported."""
+def test_a_counter_for_another_witness_is_ignored() -> None:
+    """A counter that is addressed to another witness is ignored, because it would look like news later."""
+    assert [] == World().counters.receive_counter(header(Peer("a", 1)), WitnessRequest(3, 0, 8, "b"))
+
+
+def test_the_number_of_stored_counters_is_limited() -> None:
+    """The number of stored counters is limited. Further daemons get no reply, and are reported."""
     it = World()
-    it.marks.restore((RollbackMark(Peer(f"n{number}", 1), 1) for number in range(MARKS_MAX)), 0.0)
-    (report,) = it.marks.receive_mark(header(Peer("a", 1)), WitnessRequest(1, 0, 8, "me"))
+    it.counters.restore((RollbackMark(Peer(f"n{number}", 1), 1) for number in range(COUNTERS_MAX)), 0.0)
+    (report,) = it.counters.receive_counter(header(Peer("a", 1)), WitnessRequest(1, 0, 8, "me"))
 
     assert isinstance(report, Report)
     assert "marks-full" == report.event

@@ -109,7 +109,7 @@ def test_a_snapshot_loses_to_newer_records_and_to_releases(three: Cluster) -> No
 
 
 def test_an_allocation_that_never_reached_the_electors_is_not_taken_for_released(three: Cluster) -> None:
-    """An allocation that never reached the electors is kept, because it has no record but also no mark."""
+    """An allocation that never reached the electors is kept, because it has no record but also no receipt."""
     three.lose(NameRequest)
     had = give(three, "c", "vm")
     restore(three, "c", three.hosts["c"].disk)

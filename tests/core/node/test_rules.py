@@ -54,8 +54,8 @@ def test_r3_another_fenced_member_needs_a_new_ballot() -> None:
 
 def test_r4_all_members_must_answer() -> None:
     """All members must reply, and no member can reply for a missing one."""
-    assert RULES.is_quorum({A, B}, {A, B, C})
-    assert not RULES.is_quorum({A, B}, {A, C, D})
+    assert RULES.all_responded({A, B}, {A, B, C})
+    assert not RULES.all_responded({A, B}, {A, C, D})
 
 
 @pytest.mark.parametrize(

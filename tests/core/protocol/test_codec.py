@@ -18,8 +18,8 @@ from ring.limits import NAME_BYTES_MAX, Between
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import codec, decisions, fields, records
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX
+from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.marks import Mark, Since
 from weaveipam.core.protocol.messages import (
     Header,
     Message,
@@ -640,7 +640,7 @@ class Grown:
     one: Inside
     many: tuple[Inside, ...]
     perhaps: Annotated[Inside, Since(2)] | None = None
-    late: Annotated[int, Since(2), Mark.NEEDED] = 7
+    late: Annotated[int, Since(2), Flag.NEEDED] = 7
 
 
 @dataclass(frozen=True, slots=True)
@@ -708,7 +708,7 @@ class TestVersions:
     def test_a_needed_field_is_not_left_out(self) -> None:
         """A message is not sent in a version that lacks a field which it needs."""
         schema = codec.Schema(
-            2, TABLES, {"Grown.perhaps": 2, "Grown.late": 2}, fields.marked(Mark.NEEDED, Grown)
+            2, TABLES, {"Grown.perhaps": 2, "Grown.late": 2}, fields.flagged(Flag.NEEDED, Grown)
         )
         wire = codec.Wire(schema)
         usual: Any = Grown(Inside("a"), (), Inside("d"))

@@ -271,7 +271,7 @@ DEFECTS = (
     defect(
         "disk-beats-release",
         "A restored daemon keeps an allocation whose record has ended at the electors.",
-        Mutation(Comparison._survives, "is_known and self._would_have_record(mark)", "False"),
+        Mutation(Comparison._survives, "is_known and self._would_have_record(receipt)", "False"),
         caught_by="records",
         seed=1,
         nodes=3,

@@ -148,7 +148,12 @@ class ServiceReconciler:
 
     def _has_foreign_status(self, service: Service) -> bool:
         """Returns whether another controller assigned the Service's addresses, and we cannot adopt them."""
-        if service.is_marked or service.is_replaced or not service.ingress or patches.was_assigned(service):
+        if (
+            service.may_move_name
+            or service.is_replaced
+            or not service.ingress
+            or patches.was_assigned(service)
+        ):
             return False
         sources = sources_of(service, self._inventory.state_for(service).catalog)
         ours = {ip for ip, source in sources.items() if source}
@@ -190,7 +195,7 @@ class ServiceReconciler:
         if service.is_load_balancer:
             is_terminating = service.has_finalizer and "deletionTimestamp" in service.metadata
             return is_terminating or service.is_replaced or _has_stale_wait_condition(service)
-        return service.is_marked or service.has_finalizer or patches.has_condition(service)
+        return service.may_move_name or service.has_finalizer or patches.has_condition(service)
 
     async def _withdraw(self, service: Service) -> Result:
         """Removes our addresses, annotations and conditions from a Service that is no longer served."""
@@ -486,4 +491,4 @@ def _has_stale_wait_condition(service: Service) -> bool:
     This happens if the Service was left to another controller before we could assign an address.
     """
     waits = patches.has_condition(service) and not patches.was_assigned(service)
-    return service.is_load_balancer and waits and not (service.is_marked or service.has_finalizer)
+    return service.is_load_balancer and waits and not (service.may_move_name or service.has_finalizer)

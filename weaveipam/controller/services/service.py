@@ -195,7 +195,7 @@ class Service:
         return str(self.spec.get("loadBalancerClass", ""))
 
     @property
-    def is_marked(self) -> bool:
+    def may_move_name(self) -> bool:
         """Whether a condition or annotation shows that weaveipam or PureLB has assigned addresses."""
         if condition_of(self.item, service_status.RECORD):
             return True

@@ -130,7 +130,7 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
     resolves duplicates that come from a race, such as a sharing key that changes while another Service joins,
     or a former leader's late write.
     """
-    if not other.is_marked or ip not in other.addresses or ip not in service.addresses:
+    if not other.may_move_name or ip not in other.addresses or ip not in service.addresses:
         return False
     if service.sharing_key and service.sharing_key == other.sharing_key:
         return False

@@ -348,7 +348,7 @@ class Proposal:
 
     def all_promised(self, rules: Rules = RULES) -> bool:
         """Returns whether every remaining member has promised."""
-        return rules.is_quorum(self.participants, self._promised_without_objection)
+        return rules.all_responded(self.participants, self._promised_without_objection)
 
     def is_promised(self, rules: Rules = RULES) -> bool:
         """Returns whether enough members have promised for a decision, and no command has been chosen yet."""
@@ -491,7 +491,7 @@ class Proposal:
     def is_decided(self, rules: Rules = RULES) -> bool:
         """Returns whether enough members have accepted for the decision to be complete."""
         if self.command is None or self.needs_all(rules):
-            return self.command is not None and rules.is_quorum(self.participants, self.accepted)
+            return self.command is not None and rules.all_responded(self.participants, self.accepted)
         old, new = self.state.electors, self.command.electors
         return rules.is_majority(old, self.accepted) and rules.has_roster(new, self.accepted)
 

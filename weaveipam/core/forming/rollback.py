@@ -2,28 +2,29 @@
 Detects that a daemon's disk was rolled back, for example because a snapshot was restored.
 
 After a rollback, gossip tells the daemon which addresses it owns, but not which of them it has allocated. It
-would then allocate addresses that are in use. To detect this, each daemon keeps a counter, called its *mark*,
+would then allocate addresses that are in use. To detect this, each daemon keeps a *rollback counter*,
 and deposits it with a few other members, its *witnesses*:
 
-1. After it has written a record with `raises_mark`, such as an allocation, the daemon increments the mark, at
-most once every `rollback_mark_s`.
-2. It persists the mark, and then sends it to `WITNESSES` members, which store it too.
-3. After a restart it queries the witnesses. If one of them knows a higher mark than the disk has, the disk is
-outdated, and the daemon takes a new identity.
+1. After it has written a record with `raises_counter`, such as an allocation, the daemon increments the
+counter, at most once every `rollback_counter_s`.
+2. It persists the counter, and then sends it to `WITNESSES` members, which store it too.
+3. After a restart it queries the witnesses. If one of them knows a higher counter than the disk has, the disk
+is outdated, and the daemon takes a new identity.
 
-There are no false alarms, because a mark is persisted before it is sent. A rollback is not detected if it
-loses only allocations from the last `rollback_mark_s` before the daemon stopped, or while no witness is
+There are no false alarms, because a counter is persisted before it is sent. A rollback is not detected if it
+loses only allocations from the last `rollback_counter_s` before the daemon stopped, or while no witness is
 reachable.
 
-An isolated daemon that runs from an old disk can increment its mark until it exceeds the witnesses' value. So
-each message also carries the *proven* mark: the last mark that was reached while witnesses had confirmed the
-disk. An isolated daemon cannot advance that value.
+An isolated daemon that runs from an old disk can increment its counter until it exceeds the witnesses' value.
+So each message also carries the *proven* counter: the last counter that was reached while witnesses had
+confirmed the disk. An isolated daemon cannot advance that value.
 
 An elector (voting member) must not forget its Paxos votes either, and a witness that was down would wrongly
-confirm an old disk. So an elector increments its mark immediately when it accepts a proposal, and also sends
-its marks to all other electors. After a restart its disk is *in doubt*, and it takes no part in decisions
-until enough other electors to form a quorum have responded. Every quorum that counted its vote includes one
-of them. It stops waiting after `sync_wait`, or when the electors that it waits for are being removed.
+confirm an old disk. So an elector increments its counter immediately when it accepts a proposal, and also
+sends its counters to all other electors. After a restart its disk is *in doubt*, and it takes no part in
+decisions until enough other electors to form a quorum have responded. Every quorum that counted its vote
+includes one of them. It stops waiting after `sync_wait`, or when the electors that it waits for are being
+removed.
 
 Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998). So a daemon queries the same
 witnesses after a restart, and a member that joins or leaves changes at most one of them.
@@ -49,21 +50,21 @@ from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
 
 WITNESSES = 3
-"""The number of members that store a daemon's mark, so that two of them can be lost at the same time."""
+"""The number of members that store a daemon's counter, so that two of them can be lost at the same time."""
 WITNESSES_ASKED = 2 * WITNESSES
 """
-The number of members to query after a restart. Some witnesses may have been down when the mark was sent.
+The number of members to query after a restart. Some witnesses may have been down when the counter was sent.
 """
-MARKS_MAX = 20_000
-"""The maximum number of other daemons whose marks are stored."""
+COUNTERS_MAX = 20_000
+"""The maximum number of other daemons whose counters are stored."""
 REPEAT_S = 5.0
-"""Seconds until a mark is retransmitted to a witness that has not responded."""
+"""Seconds until a counter is retransmitted to a witness that has not responded."""
 WITNESS_CHECK_S = 10.0
 """Seconds between two checks of whether the witnesses have changed."""
 
 
 class RollbackWitness:
-    """Maintains this daemon's mark, and stores the marks of the daemons for which it is a witness."""
+    """Maintains this daemon's counter, and stores the counters of the daemons for which it is a witness."""
 
     def __init__(
         self,
@@ -86,59 +87,65 @@ class RollbackWitness:
         self._membership = membership
         self._process = process
         """The number that distinguishes this process from other processes with the same identity."""
-        self._mark = 0
+        self._counter = 0
         self._proven = 0
-        """The last mark that was raised while members had confirmed this disk."""
-        self._initial_mark = 0
-        """The mark that was on disk when this process started."""
+        """The last counter that was raised while members had confirmed this disk."""
+        self._initial_counter = 0
+        """The counter that was on disk when this process started."""
         self.confirmed = True
         """
-        Whether a member has confirmed the mark that this process found on disk, or there was no mark.
+        Whether a member has confirmed the counter that this process found on disk, or there was no counter.
 
-        After a power failure, the first members to come back may not know that mark.
+        After a power failure, the first members to come back may not know that counter.
         """
-        self._weight = lru_cache(MARKS_MAX)(partial(_weight, me.name))
+        self._weight = lru_cache(COUNTERS_MAX)(partial(_weight, me.name))
         """
         Returns the rendezvous weight of a member name. Cached, because startup needs each one repeatedly.
         """
-        self._stored_marks: dict[str, RollbackMark] = {}
-        """The marks that this daemon stores as a witness, by daemon name."""
-        self._confirmed_marks: dict[Peer, int] = {}
-        """The mark that each member has confirmed to this process."""
+        self._stored_counters: dict[str, RollbackMark] = {}
+        """The counters that this daemon stores as a witness, by daemon name."""
+        self._confirmed_counters: dict[Peer, int] = {}
+        """The counter that each member has confirmed to this process."""
         self._last_senders: dict[str, tuple[int, int | None]] = {}
-        """By daemon name: the process that last sent a mark, and the mark that was stored before it did."""
+        """
+        By daemon name: the process that last sent a counter, and the counter that was stored before it did.
+        """
         self._raise_at = math.inf
-        """When to raise the mark next."""
+        """When to raise the counter next."""
         self._send_at = math.inf
         """
-        When to check next that all witnesses know the mark.
+        When to check next that all witnesses know the counter.
 
         `wake_at` does not include this time, because other timers wake the daemon often enough.
         """
 
     @property
-    def mark(self) -> int:
-        return self._mark
+    def counter(self) -> int:
+        return self._counter
 
     def restore(self, records: Iterable[RollbackMark], now: float) -> None:
-        """Loads this daemon's own mark, and the marks that it stores as a witness."""
-        self._stored_marks = {record.peer.name: record for record in records}
-        own_record = self._stored_marks.pop(self._me.name, None)
+        """Loads this daemon's own counter, and the counters that it stores as a witness."""
+        self._stored_counters = {record.peer.name: record for record in records}
+        own_record = self._stored_counters.pop(self._me.name, None)
         self.confirmed = own_record is None or own_record.peer != self._me  # there is nothing to confirm
         if own_record is not None and own_record.peer == self._me:
-            self._mark, self._initial_mark, self._proven = own_record.mark, own_record.mark, own_record.proven
+            self._counter, self._initial_counter, self._proven = (
+                own_record.counter,
+                own_record.counter,
+                own_record.proven,
+            )
         self._send_at = now + REPEAT_S
         self.doubt_until = now + self._settings.sync_wait_s
         self._update_doubt()
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
         """Returns the keys of the records to delete when this daemon takes a new identity."""
-        return (RollbackMark(self._me, 0).record_key,) if self._mark else ()
+        return (RollbackMark(self._me, 0).record_key,) if self._counter else ()
 
     # Votes
 
     def follow(self, state: AcceptorState, now: float) -> None:
-        """Tracks the acceptor's state, so that an elector raises its mark immediately after it has voted."""
+        """Tracks the acceptor's state, so that an elector raises its counter as soon as it has voted."""
         before, self._state = self._state, state
         if before is not None and (state is before or state == before):
             return
@@ -154,7 +161,7 @@ class RollbackWitness:
     def unheard(self) -> frozenset[Peer]:
         """The electors whose confirmation this daemon awaits before it votes; empty if it is not waiting."""
         return (
-            self._electors.difference(self._confirmed_marks, (self._me,))
+            self._electors.difference(self._confirmed_counters, (self._me,))
             if self._is_in_doubt
             else frozenset()
         )
@@ -171,13 +178,13 @@ class RollbackWitness:
         return self.doubt_until > -math.inf and bool(self._electors)
 
     def _update_doubt(self) -> None:
-        """Stops waiting once enough electors have confirmed the mark, and updates the node's readiness."""
+        """Stops waiting once enough electors have confirmed the counter, and updates the node's readiness."""
         awaited = self.unheard.difference(() if self._state is None else self._state.fenced)
-        if self._is_in_doubt and (not awaited or RULES.is_majority(self._electors, self._confirmed_marks)):
+        if self._is_in_doubt and (not awaited or RULES.is_majority(self._electors, self._confirmed_counters)):
             self.doubt_until = -math.inf
         self._readiness.may_lack_votes = self._is_in_doubt
 
-    # This daemon's own mark
+    # This daemon's own counter
 
     @property
     def wake_at(self) -> float:
@@ -185,25 +192,27 @@ class RollbackWitness:
         return min(self._raise_at, self.doubt_until) if self.doubt_until > -math.inf else self._raise_at
 
     def raise_soon(self, now: float) -> None:
-        """Schedules an increment within `rollback_mark_s`, after a record with `raises_mark` is written."""
-        self._raise_at = min(self._raise_at, now + self._settings.rollback_mark_s)
+        """Schedules an increment within `rollback_counter_s`, after a write with `raises_counter`."""
+        self._raise_at = min(self._raise_at, now + self._settings.rollback_counter_s)
 
     def wake(self, now: float) -> list[Step]:
-        """Raises the mark if that is due, and sends it to the witnesses that have not confirmed it."""
+        """Raises the counter if that is due, and sends it to the witnesses that have not confirmed it."""
         steps: list[Step] = []
         if -math.inf < self.doubt_until <= now:
             self.doubt_until = -math.inf
             self._update_doubt()
         if self._raise_at <= now:
             self._raise_at = math.inf
-            # The new mark is proven if the disk was confirmed, and the previous mark was proven or has
+            # The new counter is proven if the disk was confirmed, and the previous counter was proven or has
             # reached all witnesses.
             proven = (
-                self.confirmed and bool(self._confirmed_marks) and (self._proven == self._mark or self.known)
+                self.confirmed
+                and bool(self._confirmed_counters)
+                and (self._proven == self._counter or self.known)
             )
-            self._mark += 1
-            self._proven = self._mark if proven and not self._is_in_doubt else self._proven
-            steps.append(Persist((RollbackMark(self._me, self._mark, self._proven),), (), Durability.HOST))
+            self._counter += 1
+            self._proven = self._counter if proven and not self._is_in_doubt else self._proven
+            steps.append(Persist((RollbackMark(self._me, self._counter, self._proven),), (), Durability.HOST))
             self._send_at = now
         if self._send_at <= now:
             requests = self.ask()
@@ -213,36 +222,38 @@ class RollbackWitness:
         return steps
 
     def ask(self, count: int = WITNESSES) -> list[SendMessage]:
-        """Sends the mark to the first `count` witnesses and the other electors, unless they know it."""
+        """Sends the counter to the first `count` witnesses and the other electors, unless they know it."""
         electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
         recipients = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
         unaware = (
-            witness for peer, witness in recipients.items() if self._confirmed_marks.get(peer) != self._mark
+            witness
+            for peer, witness in recipients.items()
+            if self._confirmed_counters.get(peer) != self._counter
         )
         return [
             SendMessage(
                 member.endpoint,
-                WitnessRequest(self._mark, self._proven, self._process, member.peer.name),
+                WitnessRequest(self._counter, self._proven, self._process, member.peer.name),
             )
             for member in unaware
         ]
 
     @property
     def known(self) -> bool:
-        """Whether all witnesses that are queried after a restart have confirmed the current mark."""
-        count = sum(mark == self._mark for mark in self._confirmed_marks.values())
+        """Whether all witnesses that are queried after a restart have confirmed the current counter."""
+        count = sum(counter == self._counter for counter in self._confirmed_counters.values())
         if count < min(WITNESSES_ASKED, len(self._membership.alive())):
             return False  # a shortcut, because this runs for every packet after a start
         return all(
-            self._confirmed_marks.get(witness.peer) == self._mark
+            self._confirmed_counters.get(witness.peer) == self._counter
             for witness in self._witnesses(WITNESSES_ASKED)
         )
 
     @property
     def has_any_response(self) -> bool:
         """Whether any member has responded, even if it is not a witness."""
-        return bool(self._confirmed_marks)
+        return bool(self._confirmed_counters)
 
     def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[TakeNewIdentity]:
         """
@@ -260,16 +271,17 @@ class RollbackWitness:
             ]
         if reply.identity != self._me:
             return []
-        # The disk is outdated if the witness had a higher mark before this process started, or has one now.
-        lost = reply.before is not None and reply.before > self._initial_mark
-        if lost or reply.mark > self._mark or reply.proven > self._proven:
+        # The disk is outdated if the witness had a higher counter before this process started, or has one
+        # now.
+        lost = reply.before is not None and reply.before > self._initial_counter
+        if lost or reply.counter > self._counter or reply.proven > self._proven:
             why = (
                 "members know of allocations that its store lacks, so its disk was restored from an older "
                 "copy"
             )
             return [TakeNewIdentity(why)]
-        self.confirmed = self.confirmed or reply.before == self._initial_mark
-        self._confirmed_marks[header.sender] = reply.mark
+        self.confirmed = self.confirmed or reply.before == self._initial_counter
+        self._confirmed_counters[header.sender] = reply.counter
         self._update_doubt()
         return []
 
@@ -278,39 +290,41 @@ class RollbackWitness:
 
     # Acting as a witness for other daemons
 
-    def receive_mark(self, header: Header, request: WitnessRequest) -> list[Persist | Report | SendMessage]:
-        """Stores a member's mark if it is new, and responds with the stored mark."""
+    def receive_counter(
+        self, header: Header, request: WitnessRequest
+    ) -> list[Persist | Report | SendMessage]:
+        """Stores a member's counter if it is new, and responds with the stored counter."""
         peer = header.sender
-        stored = self._stored_marks.get(peer.name)
+        stored = self._stored_counters.get(peer.name)
         if request.witness != self._me.name or (stored is not None and stored.peer > peer):
             return []  # the request is for another member, or from an earlier identity
-        if stored is None and len(self._stored_marks) >= MARKS_MAX:
+        if stored is None and len(self._stored_counters) >= COUNTERS_MAX:
             return [Report.warning("marks-full", peer=str(peer))]
         previous = RollbackMark(peer, 0, 0, request.process)
         if stored is not None and stored.peer == peer:
             previous = stored
-        if request.mark < previous.mark:  # a delayed request, or the sender's disk was rolled back
+        if request.counter < previous.counter:  # a delayed request, or the sender's disk was rolled back
             return [
                 SendMessage(
-                    header.endpoint, WitnessReply(peer, previous.mark, request.process, previous.proven)
+                    header.endpoint, WitnessReply(peer, previous.counter, request.process, previous.proven)
                 )
             ]
-        # On the first request of a process, remember the mark that earlier processes left. All replies to
-        # that process report it, so that it can compare the mark with its disk.
+        # On the first request of a process, remember the counter that earlier processes left. All replies to
+        # that process report it, so that it can compare the counter with its disk.
         if self._last_senders.get(peer.name, (0, None))[0] != request.process:
             self._last_senders[peer.name] = (
                 request.process,
-                None if previous.process == request.process else previous.mark,
+                None if previous.process == request.process else previous.counter,
             )
         _, before = self._last_senders[peer.name]
-        updated = RollbackMark(peer, request.mark, max(previous.proven, request.proven), request.process)
+        updated = RollbackMark(peer, request.counter, max(previous.proven, request.proven), request.process)
         response = SendMessage(
-            header.endpoint, WitnessReply(peer, updated.mark, request.process, updated.proven, before)
+            header.endpoint, WitnessReply(peer, updated.counter, request.process, updated.proven, before)
         )
         if updated == stored:
             return [response]
-        self._stored_marks[peer.name] = updated
-        # No fsync is needed: if this host fails, two other witnesses still have the mark.
+        self._stored_counters[peer.name] = updated
+        # No fsync is needed: if this host fails, two other witnesses still have the counter.
         return [Persist((updated,), (), Durability.PROCESS), response]
 
 

@@ -534,7 +534,7 @@ class Node:
         if self._joiner.genesis is not None and all(map(_keeps_identity, steps)):
             steps += self._consequences(now)
         write = self._write(steps)
-        if write and any(record.raises_mark for record in write[0].put):
+        if write and any(record.raises_counter for record in write[0].put):
             self._manager.rollback.raise_soon(now)
         return (*write, *unsent, *self._effects(steps))
 

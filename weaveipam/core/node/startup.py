@@ -5,8 +5,8 @@ A restarted daemon must not trust its disk immediately: addresses may have chang
 and the disk may have been restored from a snapshot. So the node does two things first:
 
 - It sends a `Sync` to other members, to learn what has changed since it stopped.
-- It compares its *mark*, a counter of its writes, with the copies that a few other members store. Those
-  members are its *witnesses* (see `RollbackWitness`).
+- It compares its *rollback counter*, which counts its writes, with the copies that a few other members store.
+  Those members are its *witnesses* (see `RollbackWitness`).
 
 The node starts serving once it has both replies. If no member replies, a node that was a member before serves
 alone after `sync_wait`. While the node is serving, this module keeps trying to reach members that it has lost
@@ -50,7 +50,7 @@ SYNC_PEERS = 3
 PROBED_MAX = 512
 """The number of members that are probed with a small datagram per attempt, while no `Sync` gets a reply."""
 WITNESS_TIMEOUT_S = 10.0
-"""Seconds to wait for a witness that knows this node's last mark, while other members are responding."""
+"""Seconds to wait for a witness that knows this node's last counter, while other members are responding."""
 REJOIN_S = 5.0
 """Seconds between attempts to reach configured or previously known members that are not seen alive."""
 AUDIT_S = 10.0
@@ -151,7 +151,7 @@ class Startup:
         return max(self.alone_at, self._gossip.duplicates.refused_until)
 
     def hear(self, header: Header, message: ReconcileMessage | WitnessMessage, now: float) -> Sequence[Step]:
-        """Handles an anti-entropy message, or a message about a daemon's rollback mark."""
+        """Handles an anti-entropy message, or a message about a daemon's rollback counter."""
         duplicates = self._gossip.duplicates
         match message:
             case Sync() if (holder := duplicates.holder(header)) is not None:
@@ -162,7 +162,7 @@ class Startup:
                 synced = self._anti_entropy.is_for_this_process(message) and not self._manager.serving
                 return self._receive_synced(header, now) if synced else ()
             case WitnessRequest():
-                return self._receive_mark(header, message) if duplicates.holder(header) is None else ()
+                return self._receive_counter(header, message) if duplicates.holder(header) is None else ()
             case WitnessReply() if message.process != duplicates.process:
                 return ()  # a reply to the previous process
             case WitnessReply():
@@ -173,7 +173,7 @@ class Startup:
                 return response or self._serve_if_confirmed(now)
 
     def _receive_synced(self, header: Header, now: float) -> Sequence[Step]:
-        """Handles the end of a member's reply to `Sync`, after which only the mark remains to be checked."""
+        """Handles the end of a member's reply to `Sync`, after which only the counter must be checked."""
         self._gossip.duplicates.note_admission(header)
         if self._synced_at == math.inf:
             self._synced_at = now
@@ -181,13 +181,13 @@ class Startup:
             self._sync.doublings, self._sync.at = 0, now + self._settings.inquiry_s
         return self._serve_if_confirmed(now) or self._manager.rollback.ask(WITNESSES_ASKED)
 
-    def _receive_mark(self, header: Header, mark: WitnessRequest) -> Sequence[Step]:
-        """Stores a member's mark as its witness, or tells it that a later identity with its name is known."""
+    def _receive_counter(self, header: Header, request: WitnessRequest) -> Sequence[Step]:
+        """Stores a member's counter as its witness, or tells it that its name has a later identity."""
         later = self._formation.known.latest_other(header.sender)
         if later is None or later < header.sender:
-            return self._manager.rollback.receive_mark(header, mark)
+            return self._manager.rollback.receive_counter(header, request)
         is_own_name = later.name == self._gossip.members.me.peer.name
-        return [] if is_own_name else [SendMessage(header.endpoint, WitnessReply(later, 0, mark.process))]
+        return [] if is_own_name else [SendMessage(header.endpoint, WitnessReply(later, 0, request.process))]
 
     def _serve_if_confirmed(self, now: float) -> list[Step]:
         """Starts serving if all witnesses have replied, or if one member has and the rest timed out."""
@@ -207,7 +207,7 @@ class Startup:
         """Starts serving without confirmation, and logs a warning if other daemons are known."""
         steps = self.serve(now)
         if self._formation.endpoints():
-            source = "member" if self._synced_at == math.inf else "witness of its mark"
+            source = "member" if self._synced_at == math.inf else "witness of its counter"
             detail = f"no {source} responded; serving from the ranges that this daemon owned when it stopped"
             steps.insert(0, Report.warning("serving-alone", detail=detail))
         return steps

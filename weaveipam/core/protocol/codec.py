@@ -13,9 +13,9 @@ codec for the previous version omits all newer messages and fields. To change a 
 
 - Give a new message a new tag, and set its `SINCE` to the new version.
 - Append a new field to its class, with a default and a `Since` annotation.
-- If a value would change its meaning without the new field, also annotate the field with `Mark.NEEDED`. A
+- If a value would change its meaning without the new field, also annotate the field with `Flag.NEEDED`. A
   message that contains such a value is then never sent in the previous version.
-- Annotate new fields in a `ClusterGenesis` with `Mark.UNHASHED`.
+- Annotate new fields in a `ClusterGenesis` with `Flag.UNHASHED`.
 - Never change the framing or the header, except by appending fields to the header.
 
 To change a record, append a field with a default. That default must never change, because trailing fields
@@ -40,6 +40,7 @@ from ring.limits import NAME_BYTES_MAX
 from ring.ring import Peer, Run
 from weaveipam.core.protocol import records
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
+from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.fields import (
     ENTRIES_MAX,
     U64_MAX,
@@ -47,10 +48,9 @@ from weaveipam.core.protocol.fields import (
     Style,
     UnencodableError,
     codec_of,
-    marked,
+    flagged,
     versions_of,
 )
-from weaveipam.core.protocol.marks import Mark
 from weaveipam.core.protocol.messages import (
     Header,
     Message,
@@ -260,8 +260,8 @@ class Schema:
     """The message classes by tag. Tags are below 128, and are never reused for another class."""
     since: Mapping[str, int] = field(default_factory=lambda: versions_of(Header, *_MESSAGES.values()))
     """The version that introduced each new message or field, by name (`Grant`, `Peer.name`)."""
-    needed: frozenset[str] = field(default_factory=lambda: marked(Mark.NEEDED, *_MESSAGES.values()))
-    """The fields with `Mark.NEEDED`, as `Class.field`."""
+    needed: frozenset[str] = field(default_factory=lambda: flagged(Flag.NEEDED, *_MESSAGES.values()))
+    """The fields with `Flag.NEEDED`, as `Class.field`."""
 
     def newer_than(self, version: int) -> frozenset[str]:
         """Returns the names of the messages and fields that were introduced after `version`."""
@@ -295,7 +295,7 @@ class PacketCodec:
         """
         Encodes a single message. The result does not depend on the rest of the packet.
 
-        The result is empty if this version lacks the message, or lacks a `Mark.NEEDED` field that the message
+        The result is empty if this version lacks the message, or lacks a `Flag.NEEDED` field that the message
         uses. It is never longer than in a later version.
 
         Raises:
@@ -492,8 +492,8 @@ encode_packet = WIRE.current.encode_packet
 encode_content = WIRE.current.encode_content
 decode_packet = WIRE.decode_packet
 decode_content = WIRE.decode_content
-_GENESIS_CODEC = codec_of(ClusterGenesis, Style(marked(Mark.UNHASHED, ClusterGenesis)))
-_COMPARISON_STYLE = Style(marked(Mark.UNCOMPARED, Pool), omits_defaults=True)
+_GENESIS_CODEC = codec_of(ClusterGenesis, Style(flagged(Flag.UNHASHED, ClusterGenesis)))
+_COMPARISON_STYLE = Style(flagged(Flag.UNCOMPARED, Pool), omits_defaults=True)
 
 
 def encode_history(entry: HistoryEntry) -> bytes:

@@ -31,7 +31,7 @@ from typing import Annotated, NamedTuple
 from ring.address import Range, subtract, union
 from ring.merge import merge
 from ring.ring import EMPTY, Peer, Ring, Run, Token
-from weaveipam.core.protocol.marks import Mark, Since
+from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     Allocation,
@@ -191,7 +191,7 @@ class Command:
     """Whether every remaining member took part in the ballot, and so knows all earlier statements."""
     skips: int = 0
     """How many decision numbers to skip before this decision. See `SURVIVORS_SKIP`."""
-    kept: Annotated[tuple[Allocation, ...], Mark.BULKY] = ()
+    kept: Annotated[tuple[Allocation, ...], Flag.BULKY] = ()
     """The sticky names and durable allocations of the removed members, which the new owners adopt."""
     absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
     """The new value of `ClusterConfig.absent`."""
@@ -233,7 +233,7 @@ class ClusterConfig:
     """The identities that are no longer members, but whose addresses are not reclaimed yet; sorted."""
     statements: tuple[RingRuns, ...] = ()
     """The statements of past decisions that a member may have missed while it was down, grouped by ring."""
-    kept: Annotated[tuple[Allocation, ...], Mark.BULKY] = ()
+    kept: Annotated[tuple[Allocation, ...], Flag.BULKY] = ()
     """The `Command.kept` of the decisions in `statements`. `still_kept` omits the stale entries."""
     absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
     """The members that are marked as absent, sorted. None while a member may still run 0.3.0."""

@@ -21,7 +21,7 @@ from typing import Annotated, Any, NamedTuple, Union, cast, get_args, get_origin
 from ring.limits import Address, Between
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import runs, values
-from weaveipam.core.protocol.marks import Mark, Since
+from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.messages import membership
 
 # Limits are checked when encoding as well as decoding, so that whatever is sent or stored can be read back.
@@ -83,8 +83,8 @@ class Codec(NamedTuple):
 
 def _codec(hint: Any, where: str, style: Style) -> Codec:
     """Returns the codec for a type hint."""
-    hint, *marks = get_args(hint) if get_origin(hint) is Annotated else (hint,)
-    limits = next((mark for mark in marks if isinstance(mark, Between)), _DEFAULT_LIMITS.get(hint))
+    hint, *flags = get_args(hint) if get_origin(hint) is Annotated else (hint,)
+    limits = next((flag for flag in flags if isinstance(flag, Between)), _DEFAULT_LIMITS.get(hint))
     assert (limits is not None) == (hint in {int, str, bytes}), (
         f"{where}: bytes need `Between`, and only int and str can have it too"
     )
@@ -100,7 +100,7 @@ def _codec(hint: Any, where: str, style: Style) -> Codec:
         if arguments[-1] is Ellipsis:
             return (
                 _bulky_codec(arguments[0]).codec
-                if Mark.BULKY in marks
+                if Flag.BULKY in flags
                 else _sequence(arguments[0], where, style)
             )
         return _array(
@@ -118,7 +118,7 @@ def _sequence(hint: Any, where: str, style: Style) -> Codec:
 
 class _BulkyCodec:
     """
-    The codec for tuples with `Mark.BULKY`, which caches the last tuple that it converted.
+    The codec for tuples with `Flag.BULKY`, which caches the last tuple that it converted.
 
     All fields with the same entry type share one instance.
     """
@@ -155,7 +155,7 @@ _bulky_codec = cache(_BulkyCodec)
 
 def encode_in_advance(value: tuple[Any, ...], size: int) -> Iterator[None]:
     """
-    Encodes the value of a `Mark.BULKY` field in advance, so that later uses find it in the cache.
+    Encodes the value of a `Flag.BULKY` field in advance, so that later uses find it in the cache.
 
     The work is spread over the steps of the returned iterator, each of which encodes `size` entries.
     """
@@ -309,7 +309,7 @@ def _tuple(inner: Codec, where: str) -> Codec:
 
 
 class UnencodableError(ValueError):
-    """A value cannot be encoded, because it uses a `Mark.NEEDED` field that the wire version lacks."""
+    """A value cannot be encoded, because it uses a `Flag.NEEDED` field that the wire version lacks."""
 
 
 class Style(NamedTuple):
@@ -333,28 +333,28 @@ def _hints(cls: type) -> dict[str, Any]:
 
 
 @cache
-def _marks(hint: Any) -> frozenset[tuple[str, object]]:
-    """Returns the marks of all fields in a type, at any depth, as pairs of `Class.field` and mark."""
+def _flags(hint: Any) -> frozenset[tuple[str, object]]:
+    """Returns the flags of all fields in a type, at any depth, as pairs of `Class.field` and flag."""
     if not isinstance(hint, type) or not (is_dataclass(hint) or issubclass(hint, tuple)):
-        return frozenset().union(*map(_marks, get_args(hint)))
+        return frozenset().union(*map(_flags, get_args(hint)))
     hints = _hints(hint)
-    own_marks = [(name, mark) for name in hints for mark in _marks_in(hints[name])]
+    own_flags = [(name, flag) for name in hints for flag in _flags_in(hints[name])]
     if is_dataclass(hint):
-        own_marks += [(field.name, Mark.UNCOMPARED) for field in fields(hint) if not field.compare]
-    named_marks = frozenset((f"{hint.__name__}.{name}", mark) for name, mark in own_marks)
-    return named_marks.union(*map(_marks, hints.values()))
+        own_flags += [(field.name, Flag.UNCOMPARED) for field in fields(hint) if not field.compare]
+    named_flags = frozenset((f"{hint.__name__}.{name}", flag) for name, flag in own_flags)
+    return named_flags.union(*map(_flags, hints.values()))
 
 
-def _marks_in(hint: Any) -> list[object]:
-    """Returns the marks of a single field, wherever they appear in its type hint."""
-    if isinstance(hint, Since | Mark):
+def _flags_in(hint: Any) -> list[object]:
+    """Returns the flags of a single field, wherever they appear in its type hint."""
+    if isinstance(hint, Since | Flag):
         return [hint]
-    return [mark for part in get_args(hint) for mark in _marks_in(part)]
+    return [flag for part in get_args(hint) for flag in _flags_in(part)]
 
 
-def marked(mark: Mark, *classes: type) -> frozenset[str]:
-    """Returns the fields that have `mark` in these classes, at any depth, as `Class.field`."""
-    return frozenset(name for cls in classes for name, field_mark in _marks(cls) if field_mark is mark)
+def flagged(flag: Flag, *classes: type) -> frozenset[str]:
+    """Returns the fields that have `flag` in these classes, at any depth, as `Class.field`."""
+    return frozenset(name for cls in classes for name, field_flag in _flags(cls) if field_flag is flag)
 
 
 def versions_of(*classes: type) -> dict[str, int]:
@@ -364,7 +364,7 @@ def versions_of(*classes: type) -> dict[str, int]:
     The keys are `Class` and `Class.field`. Fields are found at any depth.
     """
     field_versions = {
-        name: mark.version for cls in classes for name, mark in _marks(cls) if isinstance(mark, Since)
+        name: flag.version for cls in classes for name, flag in _flags(cls) if isinstance(flag, Since)
     }
     return field_versions | {cls.__name__: cls.SINCE for cls in classes if hasattr(cls, "SINCE")}
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-from weaveipam.core.protocol.marks import Sentence
+from weaveipam.core.protocol.field_flags import Sentence
 
 NO_ANSWER, NOT_READY, POOL_FULL = "no-answer", "not-ready", "pool-full"
 OWNER_AWAY, LEFT_OVER = "owner-away", "identity-left-over"

@@ -6,9 +6,9 @@ key. The class names are part of the disk format, so some of them predate the cu
 `Born` holds the cluster's genesis, and `Leased` holds an allocation.
 
 To detect that its disk was restored from a snapshot, a daemon keeps a counter of its changes, the *rollback
-mark* (see `weaveipam.core.forming.rollback`). Each class sets `raises_mark`, which determines whether writing
-the record increments that counter. It is true if clients or other members rely on the record, and the daemon
-has no other way to notice that the record is missing.
+counter* (see `weaveipam.core.forming.rollback`). Each class sets `raises_counter`, which determines whether
+writing the record increments that counter. It is true if clients or other members rely on the record, and the
+daemon has no other way to notice that the record is missing.
 
 `decisions` defines the terms that concern consensus, such as *fenced* members and *name addresses*.
 """
@@ -61,7 +61,7 @@ class Single:
 class Identity(Single):
     """The identity of this daemon. It is the first record in a new data directory."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     kind = "Identity"
     peer: Peer
     machine: str | None = None
@@ -76,7 +76,7 @@ class Identity(Single):
 class Born(Single):
     """The genesis (initial state) of this daemon's cluster."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     kind = "Born"
     genesis: ClusterGenesis
 
@@ -85,7 +85,7 @@ class Born(Single):
 class BirthVote(Single):
     """This daemon's vote for the founder of a new cluster. It has no meaning once the cluster has formed."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     kind = "BirthVote"
     promised: GenesisBallot
     """
@@ -109,7 +109,7 @@ class BirthVote(Single):
 class KnownPeer:
     """A peer that this daemon has heard from. The daemon uses its endpoint to rejoin after a restart."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     peer: Peer
     endpoint: Endpoint
 
@@ -123,7 +123,7 @@ class KnownPeer:
 class Owned:
     """A run of a ring: a range of addresses with its owner and token."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     ring: RingId
     run: Run
 
@@ -137,7 +137,7 @@ class Owned:
         return inside(self.ring.family, (self.run,))
 
 
-class ReplicaMark(NamedTuple):
+class Receipt(NamedTuple):
     """Evidence that a durable allocation has been replicated to other members."""
 
     incarnation: int
@@ -152,7 +152,7 @@ class ReplicaMark(NamedTuple):
 class Leased:
     """An allocation. It is stored before the client receives it."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     allocation: Allocation
     boot: str = ""
     """
@@ -162,7 +162,7 @@ class Leased:
     """
     containers: tuple[str, ...] = ()
     """The keys of the containers that share the allocation. Empty if only its own key uses it."""
-    replicated: ReplicaMark | None = None
+    replicated: Receipt | None = None
     """The evidence of replication, if any. It is added by rewriting a record that is already stored."""
 
     @property
@@ -175,7 +175,7 @@ class Leased:
 class Cooling:
     """Released addresses that must cool down before they are allocated again."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     ring: RingId
     range: Range
 
@@ -193,7 +193,7 @@ class Cooling:
 class Cooled:
     """An address whose cooldown has ended. Free addresses are reused in the order of their `number`."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     ring: RingId
     range: Range
     number: int
@@ -213,7 +213,7 @@ class Frozen:
     owner.
     """
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     ring: RingId
     range: Range
     mine: Run | None = None
@@ -241,7 +241,7 @@ class Lent:
     They are not free until that key releases them.
     """
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     loan: Loan
     holder: Peer
     """The daemon that last asked this one to protect the addresses."""
@@ -268,7 +268,7 @@ class Lent:
 class PendingGrant:
     """A grant that this daemon retransmits until the receiver acknowledges it."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     grant: int
     receiver: Peer
     ring: RingId
@@ -307,7 +307,7 @@ class PendingGrant:
 class ConfigRecord(Single):
     """The cluster configuration after all decisions that this daemon knows to be complete."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     kind = "Chartered"
     config: ClusterConfig
 
@@ -321,7 +321,7 @@ class ConfigHead:
     `weaveipam.daemon.config_parts`.
     """
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     config: ClusterConfig
     """The configuration without its pools and networks."""
 
@@ -335,7 +335,7 @@ class ConfigHead:
 class ConfigPool:
     """A pool that has changed since the `ConfigRecord` was written."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     name: str
     pool: Pool | None
     """The new pool, or None if it was deleted."""
@@ -350,7 +350,7 @@ class ConfigPool:
 class ConfigNetwork:
     """A network that has been created or deleted since the `ConfigRecord` was written."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     name: str
     exists: bool
 
@@ -364,7 +364,7 @@ class ConfigNetwork:
 class Admitted(Single):
     """This daemon has been admitted to the cluster, so it may own addresses."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     kind = "Admitted"
     number: int
     """The number of the last decision at the time of the admission."""
@@ -374,7 +374,7 @@ class Admitted(Single):
 class RosterEntry:
     """A member that this daemon has admitted. Only electors keep such a roster."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     peer: Peer
 
     @property
@@ -387,7 +387,7 @@ class RosterEntry:
 class Promised(Single):
     """This daemon's Paxos promise for the next decision. Only a higher promise can replace it."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     kind = "Promised"
     ballot: Ballot | None
     """The promised ballot, or None if the ballot is over and the record only lists fenced members."""
@@ -409,7 +409,7 @@ class Voted(Single):
     The command takes effect only once the daemon knows that the decision is complete.
     """
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     kind = "Voted"
     vote: Vote
 
@@ -418,7 +418,7 @@ class Voted(Single):
 class StoredName:
     """The record of a name in use, which this daemon stores because it is an elector."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     name: NameRecord
 
     @property
@@ -431,7 +431,7 @@ class StoredName:
 class EndedName:
     """A tombstone for all uses of a name up to a token, which this daemon stores because it is an elector."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     name: NameRecord
 
     @property
@@ -444,7 +444,7 @@ class EndedName:
 class NamesListed:
     """This elector has a complete list of the names that were in use before decision `number`."""
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     number: int
 
     @property
@@ -457,7 +457,7 @@ class NamesListed:
 class Recalled:
     """This identity has checked its disk against what the electors store for its earlier identities."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     peer: Peer
 
     @property
@@ -483,7 +483,7 @@ class Adopting:
     See `weaveipam.core.decisions.adoption`.
     """
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     heir: Peer
     """The identity that inherited the allocations. A later identity ignores the record."""
     number: int
@@ -500,15 +500,15 @@ class Adopting:
 
 @dataclass(frozen=True, slots=True)
 class RollbackMark:
-    """The highest known rollback mark of a member or of this daemon. See `forming.rollback`."""
+    """The highest known rollback counter of a member or of this daemon. See `forming.rollback`."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     peer: Peer
-    mark: int
+    counter: int
     proven: int = 0
-    """The highest mark up to which the member's disk is known to have lost no change."""
+    """The highest counter up to which the member's disk is known to have lost no change."""
     process: int = 0
-    """The ID of the process that sent the mark, or 0 if it is this daemon's own mark."""
+    """The ID of the process that sent the counter, or 0 if it is this daemon's own counter."""
 
     @property
     def record_key(self) -> RecordKey:
@@ -520,7 +520,7 @@ class RollbackMark:
 class Leaving(Single):
     """This daemon has been told to leave, which means transferring all its addresses and then stopping."""
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     kind = "Leaving"
     attempt: int
     """A counter of the attempts to leave, so that a later notice supersedes an earlier one."""
@@ -537,7 +537,7 @@ class Left(Single):
     other members.
     """
 
-    raises_mark: ClassVar[bool] = False
+    raises_counter: ClassVar[bool] = False
     kind = "Left"
     peer: Peer
     used: bool = False
@@ -555,7 +555,7 @@ class Departing:
     arrived.
     """
 
-    raises_mark: ClassVar[bool] = True
+    raises_counter: ClassVar[bool] = True
     peer: Peer
     attempt: int
     """The `attempt` of the member's `LeaveNotice`."""

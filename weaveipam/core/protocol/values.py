@@ -24,8 +24,8 @@ from typing import Annotated, NamedTuple, TypeVar
 from ring.address import Family, Range, meeting
 from ring.limits import NAME_BYTES_MAX, Address, Between, PrefixLength, Size
 from ring.ring import Peer, Run
+from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.keys import CLUSTER, idle_name_key, shared_key
-from weaveipam.core.protocol.marks import Mark
 
 DEFAULT_NETWORK = "default"
 """The network that always exists."""
@@ -152,7 +152,7 @@ class PoolRange:
     attributes: Attributes = NO_ATTRIBUTES
     beyond_limit: tuple[Range, ...] = ()
     """The addresses in `excluded` that are there only because of the pool's `limit`."""
-    written: Annotated[RangeSettings | None, Mark.UNHASHED] = field(default=None, compare=False)
+    written: Annotated[RangeSettings | None, Flag.UNHASHED] = field(default=None, compare=False)
     """
     The settings from which `excluded` and `reserved` were derived, or None if those fields imply them.
 
@@ -340,28 +340,28 @@ class Pool:
 
     A pool with a kind consists of a single CIDR. If the kind is empty, the pool overlaps no other pool.
     """
-    per_node: Annotated[tuple[NodeBlock, ...], Mark.UNHASHED] = ()
+    per_node: Annotated[tuple[NodeBlock, ...], Flag.UNHASHED] = ()
     """
     The size of each node's block, sorted, with at most one entry per family.
 
     A node allocates only from its own blocks. If this is empty, a node allocates any address that it owns.
     """
-    block_size: Annotated[tuple[BlockSize, ...], Mark.UNHASHED] = ()
+    block_size: Annotated[tuple[BlockSize, ...], Flag.UNHASHED] = ()
     """
     The size of the blocks that members transfer while free blocks remain, in the form of `per_node`.
 
     A member can own several such blocks. If this is empty, members transfer arbitrary ranges.
     """
-    pod_cidr: Annotated[bool, Mark.UNHASHED] = False
+    pod_cidr: Annotated[bool, Flag.UNHASHED] = False
     """Whether each node's block is its Kubernetes `podCIDR`. If so, `per_node` is not empty."""
-    keeps_families: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
+    keeps_families: Annotated[bool, Flag.UNHASHED] = field(default=False, compare=False)
     """
     Whether this IPv6 pool must not turn the clients of existing IPv4 pools into dual-stack clients.
 
     COMPAT(0.1.0, stored): some stored copies of a pool lack this field, so `==` ignores it. See
     `state.families`.
     """
-    held_blocks: Annotated[tuple[HeldBlock, ...], Mark.UNHASHED] = field(default=(), compare=False)
+    held_blocks: Annotated[tuple[HeldBlock, ...], Flag.UNHASHED] = field(default=(), compare=False)
     """
     With `per_node`, the blocks that contain held addresses during a restore, sorted.
 
@@ -449,7 +449,7 @@ class ClusterGenesis:
     """The daemons among which the addresses are initially divided, in this order. Sorted and not empty."""
     pools: tuple[Pool, ...]
     """The initial pools, if any, sorted by name."""
-    by_majority: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
+    by_majority: Annotated[bool, Flag.UNHASHED] = field(default=False, compare=False)
     """
     Whether the cluster starts with decision 1 already made, so that no decision must be unanimous.
 

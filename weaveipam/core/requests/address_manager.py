@@ -213,7 +213,7 @@ class AddressManager:
         ):
             changes, self.local.changes = self.local.changes, Changes()
             steps += self._apply_changes(changes, frozenset(ended), now)
-        return [*steps, *self._allocation_manager.save_marks()]
+        return [*steps, *self._allocation_manager.save_receipts()]
 
     def _blocks_changed(self) -> bool:
         """Returns whether requests are waiting, and the state of this node's blocks has changed."""

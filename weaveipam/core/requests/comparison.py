@@ -5,11 +5,11 @@ Suppose that a node is restored from last week's snapshot. Its disk still lists 
 been released, and lacks newer ones. The daemon takes a new identity, and `recall.py` fetches the electors'
 replicas (*records*) of its durable allocations. This module then corrects the disk.
 
-A missing record proves a release only if the record once existed. So an owner *marks* each allocation on its
-disk once the record is replicated. An allocation is *doubted* while its mark was made by an earlier identity.
-The rules are:
+A missing record proves a release only if the record once existed. So an owner stores a *receipt* with each
+allocation once the record is replicated. An allocation is *unverified* while its receipt was made by an
+earlier identity. The rules are:
 
-- A doubted allocation that no longer has a record was released, so it is deleted.
+- An unverified allocation that no longer has a record was released, so it is deleted.
 - If a record of this node is missing from the disk, its allocation is stored, so that the key keeps its
   addresses. The allocation is *foreign* for now, which means that another identity owns the addresses. If
   another member has inherited them, `transfer.reclaim` gets them back.
@@ -23,7 +23,7 @@ from collections.abc import Sequence
 
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP, ClusterConfig, NameRecord
 from weaveipam.core.protocol.effects import Durability, Persist, Step
-from weaveipam.core.protocol.records import Leased, ReplicaMark
+from weaveipam.core.protocol.records import Leased, Receipt
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.replication import SELF_QUORUM_ELECTORS_MAX
 from weaveipam.core.state.local_state import LocalState
@@ -49,19 +49,19 @@ class Comparison:
         self._config = config
         self._former_peers = config.former_peers
         self._now = now
-        self._unconfirmed_mark = ReplicaMark(local.me.incarnation)
-        """The mark for an allocation whose record is not known to be stored by a quorum."""
+        self._unconfirmed_receipt = Receipt(local.me.incarnation)
+        """The receipt for an allocation whose record is not known to be stored by a quorum."""
 
     def apply(self, records: Sequence[NameRecord] | None) -> list[Step]:
         """
-        Keeps or deletes each doubted allocation, and adopts the records that the disk lacks.
+        Keeps or deletes each unverified allocation, and adopts the records that the disk lacks.
 
         `records` is None if the electors cannot list their records. All allocations are then kept.
         """
         by_place = {record.place: record for record in records or ()}
         outdated = [
             allocation
-            for allocation in self._local.allocations.marks.unverified()
+            for allocation in self._local.allocations.receipts.unverified()
             if not self._survives(
                 allocation, by_place.get(record_place(allocation)), is_known=records is not None
             )
@@ -77,47 +77,47 @@ class Comparison:
 
     def _survives(self, allocation: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:
         """
-        Returns whether a doubted allocation is kept. If so, updates its mark so that it is no longer doubted.
+        Returns whether an unverified allocation is kept. If so, its receipt becomes verified.
 
         Args:
-            allocation: The doubted allocation.
+            allocation: The unverified allocation.
             record: The electors' record under the allocation's address, or None if they have none.
             is_known: Whether the electors have listed their records.
         """
         allocations, me = self._local.allocations, self._local.me
-        mark = allocations.marks.of(allocation)
-        assert mark is not None, "only a mark makes an allocation doubted"
+        receipt = allocations.receipts.of(allocation)
+        assert receipt is not None, "only a receipt makes an allocation unverified"
         # Whether the lack of a record would prove that the allocation was released.
-        absence_proves_release = is_known and self._would_have_record(mark)
+        absence_proves_release = is_known and self._would_have_record(receipt)
         if record is not None and is_same(allocation, record.kept):
-            allocations.marks.set(
+            allocations.receipts.set(
                 allocation,
-                mark._replace(incarnation=me.incarnation)
+                receipt._replace(incarnation=me.incarnation)
                 if absence_proves_release
-                else self._unconfirmed_mark,
+                else self._unconfirmed_receipt,
             )
         elif absence_proves_release:
             return False
         else:
-            allocations.marks.set(allocation, None)
+            allocations.receipts.set(allocation, None)
         allocations.queue_for_replication(record_place(allocation))
         return True
 
-    def _would_have_record(self, mark: ReplicaMark) -> bool:
+    def _would_have_record(self, receipt: Receipt) -> bool:
         """
-        Returns whether the record of a marked allocation cannot have been lost.
+        Returns whether the record of an allocation with this receipt cannot have been lost.
 
         If so, the lack of a record proves that the allocation was released.
         """
         config = self._config
-        if not 0 < mark.number <= config.number:
+        if not 0 < receipt.number <= config.number:
             return False
         # A removal with `--survivors` can lose records. Each one skips `SURVIVORS_SKIP` decision numbers.
-        skips = (config.number - mark.number) // SURVIVORS_SKIP
-        if skips != 1 or mark.partner is None or len(config.electors) > SELF_QUORUM_ELECTORS_MAX:
+        skips = (config.number - receipt.number) // SURVIVORS_SKIP
+        if skips != 1 or receipt.partner is None or len(config.electors) > SELF_QUORUM_ELECTORS_MAX:
             return skips == 0
         # In a cluster of two, the record is safe if the other member has survived and passed it on.
-        return is_present(mark.partner, self._membership) and mark.partner not in self._former_peers
+        return is_present(receipt.partner, self._membership) and receipt.partner not in self._former_peers
 
     def _compare(self, record: NameRecord, replica: Allocation) -> list[Step]:
         """
@@ -132,8 +132,8 @@ class Comparison:
             return []
         on_disk = local.allocations.at(record.ring, record.address.start)
         if on_disk is not None and is_same(on_disk, replica):
-            local.allocations.marks.set(
-                on_disk, local.allocations.marks.of(on_disk) or self._unconfirmed_mark
+            local.allocations.receipts.set(
+                on_disk, local.allocations.receipts.of(on_disk) or self._unconfirmed_receipt
             )
             return []
         if local.names.has_tombstone(record):
@@ -153,7 +153,7 @@ class Comparison:
         if replica.name or any(local.rings.owns(ring, addresses) for ring, addresses in replica.ranges):
             return steps
         local.receive_allocation(adopted := as_inherited(replica, record.origin or me.name))
-        local.allocations.marks.set(adopted, self._unconfirmed_mark)
+        local.allocations.receipts.set(adopted, self._unconfirmed_receipt)
         return [*steps, Persist((Leased(adopted),), (), Durability.HOST)]
 
     def _key_for(self, replica: Allocation, origin: str, *, is_earlier: bool) -> str:

@@ -49,7 +49,7 @@ class Confirmation:
 
     def of(self, allocation: Allocation) -> Verdict:
         """Returns the owners' verdict on an allocation, in constant time if this daemon is the owner."""
-        if self._local.allocations.marks.is_unverified(allocation):
+        if self._local.allocations.receipts.is_unverified(allocation):
             return Verdict.AWAITED  # the disk may be outdated, and the electors may know of a release
         if not self._local.foreign.includes(allocation):
             return Verdict.CONFIRMED

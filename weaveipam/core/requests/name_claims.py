@@ -184,7 +184,7 @@ class NameClaims:
         """
         Returns whether a name may be changed as `record` describes.
 
-        If not, marks the name as wanted, and starts storing the record unless it is stored already or the
+        If not, registers the name as wanted, and starts storing the record unless it is stored already or the
         name's tombstone is still pending.
         """
         # This member may have listed its names for a ballot that is still in progress. That list can replace
@@ -321,7 +321,7 @@ class NameClaims:
         if not before.config.by_majority:
             self._store_all()  # a name that was in transit during the ballot is on no list
         elif has_skipped or (is_small and before.electors != state.electors):
-            self._store_all()  # each `ReplicaMark` must be renewed
+            self._store_all()  # each `Receipt` must be renewed
         elif before.electors != state.electors:
             self._local.allocations.queue_nameless_durable()  # ballots pass on only names
             for place in self.replication.pending:
@@ -455,7 +455,7 @@ class NameClaims:
             self._apply_result(in_flight)
         if _is_replica(entry) and not has_no_other_copy:
             self.replication.note_done(entry.record.place)
-            self.replication.mark(entry.record, in_flight.replied, self._state.config.number)
+            self.replication.issue_receipt(entry.record, in_flight.replied, self._state.config.number)
         if entry.action is NameAction.LOOKUP or not is_awaited:
             self._drop_entry(entry.record.place)
             if _needs_second_disk(entry):
@@ -547,7 +547,7 @@ class NameClaims:
         self._not_owned.pop(place, None)
         if allocation is not None and not local.has_received(*place):
             self._not_owned[place] = None
-        if allocation is not None and local.allocations.marks.is_unverified(allocation):
+        if allocation is not None and local.allocations.receipts.is_unverified(allocation):
             return []  # storing its record could mask a release by an earlier identity
         if (end := local.names.tombstone_at(place)) is not None and local.is_earlier(self._holder(place)):
             self._begin(NameAction.END, end)
@@ -617,7 +617,7 @@ class NameClaims:
         if is_used and record.kept is None and action is not NameAction.END and latest and latest.kept:
             return []  # a cluster-wide key that is about to become durable
         is_current = stored is not None and stored.kept == record.kept and action is None
-        if is_used and (not is_current or self.replication.lacks_mark(record)):
+        if is_used and (not is_current or self.replication.lacks_receipt(record)):
             self._begin(NameAction.STORE, record)
         if is_used or (place in self._wanted and place not in self._ending):
             return []

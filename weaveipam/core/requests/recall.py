@@ -11,7 +11,7 @@ phases:
 1. Find the places of all records that were made on this node, regardless of who owns those addresses now.
 2. Read the newest record or tombstone at each of those places.
 
-`comparison.py` then applies the result to the disk. It also explains *doubted* and *foreign* allocations.
+`comparison.py` then applies the result to the disk. It also explains *unverified* and *foreign* allocations.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class Recall:
         """Returns whether the records have yet to be fetched, and schedules the fetch if so."""
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
-        if not (is_due or local.allocations.marks.has_unverified):
+        if not (is_due or local.allocations.receipts.has_unverified):
             return False
         if self._fetch is None:
             self._retry.at = -math.inf
@@ -99,7 +99,7 @@ class Recall:
 
     def _may_be_outdated(self, allocation: Allocation) -> bool:
         """Returns whether the electors' records may show that an allocation on the disk is outdated."""
-        if self._local.allocations.marks.is_unverified(allocation):
+        if self._local.allocations.receipts.is_unverified(allocation):
             return True
         return (
             is_durable_record(allocation) and self._local.foreign.includes(allocation) and self._is_pending()
@@ -144,7 +144,7 @@ class Recall:
             return self.why_waiting() if may_be_durable and self._is_pending() else None
         if self._may_be_outdated(allocation):
             return self.why_waiting()
-        if not (local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation)):
+        if not (local.foreign.includes(allocation) and local.allocations.receipts.is_confirmed(allocation)):
             return None
         ring, address = record_place(allocation)
         holder = local.holder_at(ring, address.start)
@@ -244,11 +244,11 @@ class Recall:
         """
         Yields the addresses that the second phase asks about.
 
-        They are the places from the first phase, the places of doubted allocations, and all addresses that
+        They are the places from the first phase, the places of unverified allocations, and all addresses that
         earlier identities own.
         """
         local = self._local
-        for ring, address in chain(places, map(record_place, local.allocations.marks.unverified())):
+        for ring, address in chain(places, map(record_place, local.allocations.receipts.unverified())):
             yield RingRanges(ring, (address,))
         for peer in filter(local.is_earlier, local.rings.owners):
             for ring, runs in local.rings.all().items():

@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP, NameRecord
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.records import ReplicaMark
+from weaveipam.core.protocol.records import Receipt
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
@@ -94,38 +94,38 @@ class Replication:
         """Registers that the record under a place has its replica, or no longer needs one."""
         self._pending.pop(place, None)
 
-    def mark(self, record: NameRecord, stored_by: Collection[Peer], number: int) -> None:
+    def issue_receipt(self, record: NameRecord, stored_by: Collection[Peer], number: int) -> None:
         """
-        Marks a durable allocation as replicated, once a quorum and at least one other member have its record.
+        Stores a durable allocation's receipt, once a quorum and another member have its record.
 
-        If the disk is later restored from a snapshot, the mark shows that a missing record means a release,
-        rather than an allocation that was never replicated (see `comparison.py`).
+        If the disk is later restored from a snapshot, the receipt shows that a missing record means a
+        release, rather than an allocation that was never replicated (see `comparison.py`).
 
         Args:
-            record: The allocation's record. Nothing is marked if the allocation has changed since.
+            record: The allocation's record. Nothing is stored if the allocation has changed since.
             stored_by: The members that have stored the record.
             number: The number of the last decision.
         """
         if (allocation := self._durable_allocation(record)) is None:
             return
-        marks, me = self._local.allocations.marks, self._local.me
-        # With so few electors, the record may survive at only one other member, so the mark identifies it.
+        receipts, me = self._local.allocations.receipts, self._local.me
+        # With so few electors, the record may survive at only one other member, so the receipt identifies it.
         is_pair = me in self._electors and len(self._electors) <= SELF_QUORUM_ELECTORS_MAX
         partner = min(peer for peer in stored_by if peer != me) if is_pair else None
-        old = marks.of(allocation)
-        # Keep an existing mark, unless it proves nothing, names another partner, or predates a removal with
-        # `--survivors`.
+        old = receipts.of(allocation)
+        # Keep an existing receipt, unless it proves nothing, names another partner, or predates a removal
+        # with `--survivors`.
         if not (old and old.number and old.partner == partner and number - old.number < SURVIVORS_SKIP):
-            marks.set(allocation, ReplicaMark(me.incarnation, number, partner))
+            receipts.set(allocation, Receipt(me.incarnation, number, partner))
 
-    def lacks_mark(self, record: NameRecord) -> bool:
-        """Returns whether a record belongs to a local durable allocation that could be marked, but is not."""
+    def lacks_receipt(self, record: NameRecord) -> bool:
+        """Returns whether a record's local durable allocation could have a receipt, but has none."""
         allocation = self._durable_allocation(record)
         has_second_disk = self.holders != {self._local.me}
         return (
             allocation is not None
             and has_second_disk
-            and self._local.allocations.marks.of(allocation) is None
+            and self._local.allocations.receipts.of(allocation) is None
         )
 
     def _durable_allocation(self, record: NameRecord) -> Allocation | None:

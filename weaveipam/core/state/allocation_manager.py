@@ -171,10 +171,10 @@ class AllocationManager:
         if renewed == old and boot == stored_boot:
             allocations.expirations.renew(old, now)
             return old, None
-        mark = allocations.marks.of(old)
+        receipt = allocations.receipts.of(old)
         allocations.remove(old)
         allocations.add(renewed, boot)
-        allocations.marks.set(renewed, mark)
+        allocations.receipts.set(renewed, receipt)
         allocations.expirations.begin(now)
         return renewed, Persist((Leased(renewed, boot),), (), _durability(renewed))
 
@@ -241,7 +241,7 @@ class AllocationManager:
         for allocation in released:
             # A replicated allocation whose addresses have another owner may date from before this daemon took
             # a new identity. In that case the electors' record belongs to the earlier identity.
-            if local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation):
+            if local.foreign.includes(allocation) and local.allocations.receipts.is_confirmed(allocation):
                 steps += self._store_tombstone(allocation)
             local.foreign.remove(allocation)
             local.allocations.remove(allocation, ending)
@@ -267,16 +267,16 @@ class AllocationManager:
             return []
         return self._local.names.add_tombstones([NameRecord(ring, address, run.token)])
 
-    def save_marks(self) -> list[Persist]:
+    def save_receipts(self) -> list[Persist]:
         """
-        Returns the write that saves which allocations are known to be replicated (see `replica_marks`).
+        Returns the write that saves which allocations are known to be replicated (see `receipts`).
 
-        The write need not survive a power loss. An allocation that has lost its mark is merely treated as if
-        it had not been replicated yet.
+        The write need not survive a power loss. An allocation that has lost its receipt is merely treated as
+        if it had not been replicated yet.
         """
         allocations = self._local.allocations
-        marked = tuple(map(allocations.record_of, allocations.marks.take_unsaved()))
-        return [Persist(marked, (), Durability.PROCESS)] if marked else []
+        records = tuple(map(allocations.record_of, allocations.receipts.take_unsaved()))
+        return [Persist(records, (), Durability.PROCESS)] if records else []
 
 
 def _durability(*allocations: Allocation) -> Durability:

@@ -30,7 +30,7 @@ from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import Allocation, Loan, RingId, by_ring
 from weaveipam.core.state.expiry import Expirations
-from weaveipam.core.state.replica_marks import ReplicaMarks
+from weaveipam.core.state.receipts import Receipts
 from weaveipam.core.state.replicas import is_durable_record, is_name_place, record_place
 
 _ring = lru_cache(RingId)
@@ -69,7 +69,7 @@ class AllocationTable:
         """The queue of name addresses whose allocation was added or removed. `NameClaims` drains it."""
         self.changed_durable: dict[tuple[RingId, Range], None] = {}
         """The queue of places whose durable allocation without a name was added or removed."""
-        self.marks = ReplicaMarks()
+        self.receipts = Receipts()
         """Which durable allocations are known to be replicated."""
         self.transitions: list[Transition] | None = None
         """
@@ -91,10 +91,10 @@ class AllocationTable:
         return by_key.get(key) or by_key.get(self._shared.get((network, key), ""))
 
     def record_of(self, allocation: Allocation) -> Leased:
-        """Returns the on-disk record of an allocation, with its boot ID, containers and replica mark."""
+        """Returns the on-disk record of an allocation, with its boot ID, containers and receipt."""
         key = allocation.network, allocation.key
         boot, containers = self.boots.get(key, ""), self.containers.get(key, ())
-        return Leased(allocation, boot, containers, self.marks.of(allocation))
+        return Leased(allocation, boot, containers, self.receipts.of(allocation))
 
     def has_any(self, ring: RingId) -> bool:
         """Returns whether any address of a ring is allocated on this daemon."""
@@ -328,7 +328,7 @@ class AllocationTable:
         self._record_transition(allocation, ending)
         del self._by_key[allocation.network][allocation.key]
         self.boots.pop((allocation.network, allocation.key), None)
-        self.marks.forget(allocation)
+        self.receipts.forget(allocation)
         self.share(allocation, ())
         self.expirations.remove(allocation)
         self._queue_if_replicated(allocation)

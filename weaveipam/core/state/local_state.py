@@ -25,7 +25,7 @@ import math
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from ring.address import Family, Range, meeting, subtract, union
-from ring.changes import divide, grant, is_marked
+from ring.changes import divide, grant, may_move_name
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.codec import digest_key
 from weaveipam.core.protocol.decisions import RingRanges, differences
@@ -166,7 +166,7 @@ class LocalState:
         division = self._divide_unowned(genesis)
         for record in allocation_records:
             self.allocations.add(record.allocation, record.boot, record.containers)
-        self.allocations.marks.restore(allocation_records, self.me)
+        self.allocations.receipts.restore(allocation_records, self.me)
         self.service_guard.restore(self.pools)
         for lent in (record for record in records if isinstance(record, Lent)):
             self.loans.add_or_extend(lent, now + self.settings.unrenewed_loan_s)
@@ -570,8 +570,8 @@ class LocalState:
         """Returns whether this daemon must wait for the grant of a run before using it; see `awaited`."""
         if run.author == self.me or run.owner != self.me:
             return False
-        # `is_marked` detects the special token that a donor uses when the grant carries a sticky name.
-        return run.author in self.departing or run.start in NAMES or is_marked(run)
+        # `may_move_name` detects the special token that a donor uses when the grant carries a sticky name.
+        return run.author in self.departing or run.start in NAMES or may_move_name(run)
 
     def receive_awaited(self, ring: RingId, addresses: Range, now: float) -> None:
         """Makes awaited addresses usable, now that their grant has arrived."""

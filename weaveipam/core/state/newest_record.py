@@ -41,8 +41,8 @@ def conflicting_allocations(
     allocation can be older than the record, and both timestamps then come from the same host's clock.
 
     Timestamps are whole seconds, so they can be equal. It is unlikely that the disk snapshot was taken within
-    that very second, so a durable allocation on disk wins a tie, unless its replica mark is unverified (see
-    `replica_marks`).
+    that very second, so a durable allocation on disk wins a tie, unless its receipt is unverified (see
+    `receipts`).
     """
     conflicting = {
         allocation.key: allocation
@@ -53,7 +53,7 @@ def conflicting_allocations(
         conflicting[same_key.key] = same_key
     conflicts = ConflictingAllocations([], [])
     for allocation in conflicting.values():
-        wins_tie = is_durable_record(allocation) and not local.allocations.marks.is_unverified(allocation)
+        wins_tie = is_durable_record(allocation) and not local.allocations.receipts.is_unverified(allocation)
         is_older = is_from_disk(allocation) and (allocation.since, wins_tie) <= (replica.since, False)
         (conflicts.older if is_older else conflicts.others).append(allocation)
     return conflicts
@@ -78,7 +78,7 @@ def drop_outdated(
     """
     for allocation in allocations:
         if record_place(allocation) == newer:
-            local.allocations.marks.forget(allocation)
+            local.allocations.receipts.forget(allocation)
     return [
         *AllocationManager(local).release(allocations, now, Ending.RELEASED),
         *_report_outdated(allocations),

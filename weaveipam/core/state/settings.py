@@ -31,7 +31,7 @@ class AllocationSettings:
     """
     sync_wait_s: float = 5.0
     """How long a restarted daemon waits to hear from another member before it serves requests on its own."""
-    rollback_mark_s: float = 1.0
+    rollback_counter_s: float = 1.0
     """How soon after an allocation a daemon sends other members the counter that reveals disk rollbacks."""
     donor_timeout_s: float = 0.5
     """How long to wait for a donor's response before asking the next donor. Well above a round-trip time."""
@@ -165,7 +165,7 @@ class AllocationSettings:
             ),
             "test": replace(
                 quick,
-                rollback_mark_s=0.3,
+                rollback_counter_s=0.3,
                 first_refill_s=0.005,
                 repeat_s=0.1,
                 inquiry_s=0.1,

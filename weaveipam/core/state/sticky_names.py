@@ -114,13 +114,13 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
     the electors' records. The state may change during the iteration, and each record is accurate at the
     moment it is yielded.
     """
-    marks = local.allocations.marks
+    receipts = local.allocations.receipts
     for ring in local.pools.rings():
         for allocation in local.allocations.iter_starting_in(ring, NAMES):
             if (
                 allocation.name
                 and local.has_received(*allocation.name_place)
-                and not marks.is_unverified(allocation)
+                and not receipts.is_unverified(allocation)
             ):
                 yield name_record(local, allocation.name_place, allocation)
     for grant in tuple(local.grants.records()):

@@ -11,7 +11,7 @@ deliver the new ring entry before the grant, and the receiver would then mistake
 ones. So the receiver does not use a range that may contain allocations until its grant has arrived, and
 `LocalState.awaited` returns the ranges that are in this state. A range may contain allocations if the donor
 is leaving the cluster, or if it moves with a sticky name (see `state/sticky_names.py`). The donor signals the
-second case in the version number of the ring entry (see `ring.changes.is_marked`).
+second case in the version number of the ring entry (see `ring.changes.may_move_name`).
 
 When the grant of an awaited range arrives, the receiver rewrites the ring entry with itself as the author.
 The new entry is durable proof that the grant was accepted, so even after a crash, a retransmitted grant
@@ -79,7 +79,9 @@ def take_contents(
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
             local.pools.lose(ring, addresses)
     moves_name = any(allocation.name for allocation in allocations.values())
-    changes = [_reassign(local, ring, ranges, receiver, marked=moves_name) for ring, ranges in parts.items()]
+    changes = [
+        _reassign(local, ring, ranges, receiver, moves_name=moves_name) for ring, ranges in parts.items()
+    ]
     dropped = tuple(key for allocation in allocations.values() for key in local.drop_allocation(allocation))
     persist = combine(*(change.persist for change in changes), Persist((), dropped, Durability.HOST))
     return TransferredContents(
@@ -247,16 +249,18 @@ def _cooling_ranges(message: Grant, me: Peer) -> list[CoolingRange]:
 
 
 def _reassign(
-    local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Peer, *, marked: bool = False
+    local: LocalState, ring: RingId, ranges: Iterable[Range], owner: Peer, *, moves_name: bool = False
 ) -> RingChange:
     """
     Writes new ring entries that assign some of this daemon's ranges to `owner`.
 
     If `owner` is another daemon, this transfers the ranges. If it is this daemon, only the version and author
-    of the entries change, so the ranges cannot count as awaited any more. `marked` signals to the new owner
-    that a sticky name moves with the ranges.
+    of the entries change, so the ranges cannot count as awaited any more. `moves_name` signals to the new
+    owner that a sticky name moves with the ranges.
     """
-    grants = (grant(local.rings[ring], addresses, local.me, owner, marked=marked) for addresses in ranges)
+    grants = (
+        grant(local.rings[ring], addresses, local.me, owner, moves_name=moves_name) for addresses in ranges
+    )
     return local.rings.merge(ring, Ring.of([run for change in grants for run in change]))
 
 

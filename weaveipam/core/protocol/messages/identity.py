@@ -4,8 +4,8 @@ Messages that detect duplicate identities and disk rollbacks.
 Two daemons have the same identity if they run from copies of one disk (`weaveipam.core.gossip.duplicates`).
 
 A disk is rolled back if it is restored from a snapshot (`weaveipam.core.forming.rollback`). To notice that,
-each daemon stores a counter of its changes, its *mark*, and also sends it to a few other members, its
-*witnesses*. After a rollback, the witnesses know a higher mark than the disk does.
+each daemon stores a counter of its changes, its *counter*, and also sends it to a few other members, its
+*witnesses*. After a rollback, the witnesses know a higher counter than the disk does.
 
 Both protocols identify a process by a random ID that it generates when it starts.
 """
@@ -55,12 +55,12 @@ class PresenceReply:
 
 @dataclass(frozen=True, slots=True)
 class WitnessRequest:
-    """Asks a witness to store the sender's mark. The response is a `WitnessReply`."""
+    """Asks a witness to store the sender's counter. The response is a `WitnessReply`."""
 
-    mark: int
-    """The mark on the sender's stable storage."""
+    counter: int
+    """The counter on the sender's stable storage."""
     proven: int
-    """The highest mark up to which the sender's disk is known to have lost no change."""
+    """The highest counter up to which the sender's disk is known to have lost no change."""
     process: int
     """The ID of the sender's process."""
     witness: str
@@ -69,16 +69,18 @@ class WitnessRequest:
 
 @dataclass(frozen=True, slots=True)
 class WitnessReply:
-    """The response to a `WitnessRequest`, with the highest mark that the witness has for the identity."""
+    """The response to a `WitnessRequest`, with the highest counter that the witness has for the identity."""
 
     identity: Peer
-    mark: int
+    counter: int
     process: int
     """The `process` of the request, so that the receiver can ignore replies from before its restart."""
     proven: int = 0
-    """The highest proven mark that the witness has stored."""
+    """The highest proven counter that the witness has stored."""
     before: int | None = None
-    """The mark that the witness knew before this process sent one, or None if it knew none or cannot tell."""
+    """
+    The counter that the witness knew before this process sent one, or None if it knew none or cannot tell.
+    """
 
 
 PresenceMessage: TypeAlias = DuplicateNotice | PresenceQuery | PresenceReply

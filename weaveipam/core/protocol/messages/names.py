@@ -16,7 +16,7 @@ from enum import IntEnum
 from typing import Annotated, TypeAlias
 
 from weaveipam.core.protocol.decisions import NameRecord, RecordPage, RingRanges
-from weaveipam.core.protocol.marks import Since
+from weaveipam.core.protocol.field_flags import Since
 from weaveipam.core.protocol.values import Allocation
 
 

@@ -26,7 +26,7 @@ from typing import Annotated, ClassVar, NamedTuple, TypeAlias
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, Command, NameRecord, RingRanges, Vote
-from weaveipam.core.protocol.marks import Mark, Since
+from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.values import RingId, RingRuns, inside
 
 
@@ -190,7 +190,7 @@ class Promise:
     """The sender's suitability as an elector."""
     fetches: Annotated[bool, Since(4)] = False
     """Whether the sender can fetch names in pages. COMPAT(0.4.0, running): only that release reads this."""
-    offer: Annotated[int, Since(4), Mark.NEEDED] = 0
+    offer: Annotated[int, Since(4), Flag.NEEDED] = 0
     """If it is not 0, `names` and `ended` must be fetched in pages, using this ID in `NamePageQuery`."""
 
 
@@ -246,7 +246,7 @@ class Accept:
     """All names in use, if the ballot has collected them. They are sent only to the next electors."""
     lists_names: Annotated[bool, Since(4)] = False
     """Whether `names` replaces the receiver's records, instead of adding to them."""
-    offer: Annotated[int, Since(4), Mark.NEEDED] = 0
+    offer: Annotated[int, Since(4), Flag.NEEDED] = 0
     """If it is not 0, `names` must be fetched in pages, using this ID in `NamePageQuery`."""
 
 

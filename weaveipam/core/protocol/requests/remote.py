@@ -15,8 +15,8 @@ from ring.address import Family, Range
 from ring.limits import Between, Count
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import RecordPage
+from weaveipam.core.protocol.field_flags import Sentence, Since
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.marks import Sentence, Since
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork

@@ -21,7 +21,7 @@ class Since(NamedTuple):
     version: int
 
 
-class Mark(Enum):
+class Flag(Enum):
     """A flag that changes how a field is encoded or hashed."""
 
     NEEDED = auto()
@@ -38,7 +38,7 @@ class Mark(Enum):
     That hash is the cluster ID, so fields that were added after wire version 1 must not change it.
     """
     UNCOMPARED = auto()
-    """`==` ignores the field. This mark is implied by `field(compare=False)`."""
+    """`==` ignores the field. This flag is implied by `field(compare=False)`."""
     BULKY = auto()
     """
     The field is a tuple that can have many thousands of entries, and is sent and stored repeatedly.

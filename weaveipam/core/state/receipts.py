@@ -1,0 +1,85 @@
+"""
+Remembers which durable allocations have been replicated to other members.
+
+After a disk has been restored from a snapshot, it may contain an allocation of which the electors have no
+record. Either the allocation was released after the snapshot, or it never reached the electors. To tell the
+two cases apart, the daemon stores a *receipt* with an allocation once other members have its record. An
+allocation with a receipt but without a record must have been released.
+
+A daemon with a restored disk takes a new identity. The receipts of its earlier identity are *unverified*
+until it has compared those allocations with the electors' records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from ring.ring import Peer
+from weaveipam.core.protocol.records import Leased, Receipt
+from weaveipam.core.protocol.values import Allocation
+
+
+class Receipts:
+    """The receipts of a daemon's allocations, by network and key."""
+
+    def __init__(self) -> None:
+        self._receipts: dict[tuple[str, str], Receipt] = {}
+        self._unverified: dict[tuple[str, str], Allocation] = {}
+        self._unsaved: dict[tuple[str, str], Allocation] = {}
+        """The allocations whose receipts have changed, but have not been written yet."""
+
+    def restore(self, records: Iterable[Leased], me: Peer) -> None:
+        """Loads the receipts from stored records."""
+        # Equal receipts share one object, which saves memory.
+        interned: dict[Receipt, Receipt] = {}
+        for record in records:
+            if (receipt := record.replicated) is not None:
+                self._receipts[_key(record.allocation)] = interned.setdefault(receipt, receipt)
+                if receipt.incarnation != me.incarnation:
+                    self._unverified[_key(record.allocation)] = record.allocation
+
+    def of(self, allocation: Allocation) -> Receipt | None:
+        """Returns the receipt of an allocation, or None if it has none."""
+        return self._receipts.get(_key(allocation))
+
+    @property
+    def has_unverified(self) -> bool:
+        """Whether any receipt is unverified."""
+        return bool(self._unverified)
+
+    def unverified(self) -> list[Allocation]:
+        """Returns the allocations whose receipts are unverified, sorted by network and key."""
+        return [self._unverified[key] for key in sorted(self._unverified)]
+
+    def is_unverified(self, allocation: Allocation) -> bool:
+        """Returns whether an allocation's receipt dates from an earlier identity, and is not verified yet."""
+        return bool(self._unverified) and _key(allocation) in self._unverified
+
+    def is_confirmed(self, allocation: Allocation) -> bool:
+        """Returns whether the current identity knows that an allocation has been replicated."""
+        return _key(allocation) in self._receipts and not self.is_unverified(allocation)
+
+    def set(self, allocation: Allocation, receipt: Receipt | None) -> None:
+        """Sets an allocation's receipt on behalf of the current identity. None clears it."""
+        if receipt != self.of(allocation):
+            self.forget(allocation)
+            self._unsaved[_key(allocation)] = allocation
+            if receipt is not None:
+                self._receipts[_key(allocation)] = receipt
+
+    def forget(self, allocation: Allocation) -> None:
+        """Forgets the receipt of an allocation, typically because the allocation is being removed."""
+        if self._receipts or self._unsaved:
+            for table in (self._receipts, self._unverified, self._unsaved):
+                table.pop(_key(allocation), None)
+
+    def take_unsaved(self) -> Iterable[Allocation]:
+        """Returns the allocations whose receipts have changed since the last call."""
+        if not self._unsaved:
+            return ()
+        unsaved, self._unsaved = self._unsaved, {}
+        return unsaved.values()
+
+
+def _key(allocation: Allocation) -> tuple[str, str]:
+    return allocation.network, allocation.key

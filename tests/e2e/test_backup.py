@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
 from support.lone_daemon import wait_settled
 from weaveipam.cli.backup.file import Backup, encode_backup
-from weaveipam.core.requests.replica_list import PAGE
+from weaveipam.core.replication.elector import PAGE
 from weaveipam.integrations.migration.allocation_records import read_record
 
 pytestmark = pytest.mark.slow

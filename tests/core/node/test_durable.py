@@ -14,7 +14,7 @@ from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, Allocation
-from weaveipam.core.requests.replication import OVERDUE_S
+from weaveipam.core.replication.backlog import OVERDUE_S
 
 VM = Allocate("vm", durable=True, labels=(("rack", "7"),))
 VIP = replace(VM, key="vip", cluster_wide=True)

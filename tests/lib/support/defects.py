@@ -36,14 +36,14 @@ from weaveipam.core.gossip.members import Members
 from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.catch_up import CatchUp
+from weaveipam.core.replication.comparison import Comparison
+from weaveipam.core.replication.name_claims import NameClaims
+from weaveipam.core.replication.nameless_records import NamelessRecords
+from weaveipam.core.replication.recall import Recall
+from weaveipam.core.replication.replica_set import Replication
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
-from weaveipam.core.requests.comparison import Comparison
-from weaveipam.core.requests.name_claims import NameClaims
-from weaveipam.core.requests.nameless_records import NamelessRecords
 from weaveipam.core.requests.pool_choice import _implied_by_ranges, _without_restricted
-from weaveipam.core.requests.recall import Recall
-from weaveipam.core.requests.replication import Replication
 from weaveipam.core.requests.stale_records import StaleRecords
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.coalescer import Coalescer

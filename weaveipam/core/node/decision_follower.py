@@ -57,7 +57,7 @@ class DecisionFollower:
         founded = self._decisions.restore(genesis, records, now)
         self._manager.rollback.follow(self._decisions.acceptor.state, now)
         self._manager.readiness.admitted = self._decisions.admitted
-        self._manager.names.follow(self._decisions.acceptor.state)
+        self._manager.replicator.follow(self._decisions.acceptor.state)
         return founded
 
     def follow(self, now: float) -> list[Step]:
@@ -74,7 +74,7 @@ class DecisionFollower:
         if self._manager.leaver.leaving:
             self._manager.leaver.follow_decisions(is_bound=self._decisions.must_stay)
             steps += self._decisions.resign_as_elector(now)
-        self._manager.names.follow(self._decisions.acceptor.state)
+        self._manager.replicator.follow(self._decisions.acceptor.state)
         # A new configuration object means that a decision has been applied.
         if self._config is not self._decisions.acceptor.state.config:
             before, self._config = self._config, self._decisions.acceptor.state.config

@@ -101,7 +101,7 @@ class LossDetector:
         That is the case if this daemon would have received their replicas, and stores none. `known` contains
         the members whose `Candidacy` has arrived.
         """
-        if len(self._local.names) or after.kept:
+        if after.kept or any(record.kept for record in self._local.names.snapshot().names):
             return False
         is_standby = len(before.electors) == 1 and before.electors[0] in known
         if not is_standby and self._local.me not in before.electors:

@@ -391,7 +391,7 @@ class Node:
         if isinstance(message, TransferMessage):
             return self._manager.receive(header, message, now)
         if isinstance(message, NameMessage):
-            return self._manager.names.receive(header, message, now)
+            return self._manager.replicator.receive(header, message, now)
         if isinstance(message, RemoteMessage):
             return self._remote.hear(header, message, now)
         if isinstance(message, FormingMessage):

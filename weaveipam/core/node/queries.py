@@ -53,10 +53,10 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.core.protocol.wording import did_you_mean, listed
+from weaveipam.core.replication.elector import list_replicas
 from weaveipam.core.requests import views
 from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.requests.allocation_list import AllocationLister
-from weaveipam.core.requests.replica_list import list_replicas
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.audit import audit, unreachable_owners
@@ -371,7 +371,7 @@ class Queries:
         problems += [
             *self._splits.problems(now),
             *audit(self._local, page),
-            *self._manager.names.replication.problems(now, is_alone=self._is_alone),
+            *self._manager.replicator.backlog.problems(now, is_alone=self._is_alone),
         ]
         problems += [
             Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)

@@ -8,7 +8,7 @@ lists the *silent* members, which have not replied, so that the client can see t
 
 Sticky names and cluster-wide keys are looked up by their hidden *name address* (see `protocol.name_pools`).
 Such a lookup can succeed even if the owner of that address is silent. If the name is unused, a consensus
-decision reassigns it to a reachable member (see `requests.name_claims`), and the new owner replies.
+decision reassigns it to a reachable member (see `replication.name_claims`), and the new owner replies.
 
 Any member may release the addresses of any other member. Members trust each other, because they all have the
 cluster's encryption keys.
@@ -55,9 +55,9 @@ from weaveipam.core.protocol.requests.remote import (
 )
 from weaveipam.core.protocol.values import NAMES, Endpoint, MemberState
 from weaveipam.core.protocol.wording import did_you_mean
+from weaveipam.core.replication.name_claims import NameClaims
+from weaveipam.core.replication.name_releases import NameReleases
 from weaveipam.core.requests.allocation_list import present_entries
-from weaveipam.core.requests.name_claims import NameClaims
-from weaveipam.core.requests.name_releases import NameReleases
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import as_identity, is_present

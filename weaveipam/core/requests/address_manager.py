@@ -9,7 +9,7 @@ in one place, for example by retrying the requests that were waiting for address
 - A *search* asks other members, one after another, for addresses that match a `SpaceQuery`. A *refill* is a
   search that starts in advance, when this node runs low.
 - A *statement* is an entry of the ring, which assigns a range to an owner.
-- A *name* is a sticky name or a cluster-wide key; see `name_claims.py`.
+- A *name* is a sticky name or a cluster-wide key; see `state/sticky_names.py`.
 - `Changes.conditions` is set when something has changed that may affect any waiting request.
 """
 
@@ -50,11 +50,11 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Released
 from weaveipam.core.protocol.requests.membership import Leave, Stay
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, RingId
+from weaveipam.core.replication.name_releases import NameReleases
+from weaveipam.core.replication.replicator import Replicator
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.confirmation import Confirmation
-from weaveipam.core.requests.name_claims import NameClaims
-from weaveipam.core.requests.name_releases import NameReleases
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.releases import Releases
 from weaveipam.core.state.allocation_manager import AllocationManager
@@ -121,14 +121,19 @@ class AddressManager:
             self.waiting,
         )
         confirmation = Confirmation(self.local, self.reclaimer, membership)
-        self.names = NameClaims(
+        self.replicator = Replicator(
             membership, rng, self.local, self.waiting, lambda: self.rollback.confirmed or self.rollback.known
         )
+        self.names, recall = self.replicator.names, self.replicator.recall
         self._cluster_keys = ClusterKeys(self.local, self.waiting, self.donor, confirmation, self.names)
         self.name_releases = NameReleases(self.local, self.names)
         limits = NodeBlockLimits(self.local, self._claims)
-        self.allocator = Allocator(self.local, self.waiting, self._searches, confirmation, limits, self.names)
-        self.releases = Releases(self.local, self.waiting, self.allocator.replies, self.names, confirmation)
+        self.allocator = Allocator(
+            self.local, self.waiting, self._searches, confirmation, limits, self.names, recall
+        )
+        self.releases = Releases(
+            self.local, self.waiting, self.allocator.replies, self.names, recall, confirmation
+        )
         self._gateway_claims = GatewayClaims(self.local, self._peer_requests, self.allocator.supply.gateways)
         self._timed_before_serving, self._timed = self._list_timed_components()
 
@@ -147,7 +152,7 @@ class AddressManager:
             (record for record in other_records if isinstance(record, PendingGrant)), now
         )
         self.leaver.restore(other_records, now)
-        self.names.recall.restore(other_records)
+        self.replicator.recall.restore(other_records)
         self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
         return [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
 
@@ -229,7 +234,7 @@ class AddressManager:
         if affects_all or changes.gained or changes.lost or changes.freed:
             self.donor.defragment_timer.start(now)
         if changes.gained:
-            self.names.follow_gains(changes.gained)
+            self.replicator.follow_gains(changes.gained, now)
         if changes.allocated:
             self.donor.defragment_timer.postpone(now)
         if not self.serving:
@@ -454,9 +459,7 @@ class AddressManager:
         )
         serving = (
             self.releases,
-            self.names.recall,
-            self.names.stale_records,
-            self.names,
+            self.replicator,
             Timer(lambda: self._searches.refill_at, self._searches.refill_all),
             Timer(lambda: local.coalesce_at, local.coalesce),
             self._claims,

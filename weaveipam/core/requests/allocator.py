@@ -15,9 +15,10 @@ from dataclasses import replace
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.replication.name_claims import NameClaims
+from weaveipam.core.replication.recall import Recall
 from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation
-from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.new_names import NewNames
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.repeats import Repeats
@@ -44,10 +45,11 @@ class Allocator:
         confirmation: Confirmation,
         block_limits: NodeBlockLimits,
         names: NameClaims,
+        recall: Recall,
     ) -> None:
         self._local = local
         self._waiting = waiting
-        self._recall = names.recall
+        self._recall = recall
         self._allocation_manager = AllocationManager(local)
         self.replies = Replies(local, waiting)
         self.shortage = Shortage(local, self.replies, searches, block_limits, names)

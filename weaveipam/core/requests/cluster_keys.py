@@ -17,8 +17,8 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
-from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
 from weaveipam.core.requests.shared_allocations import join
 from weaveipam.core.state.allocation_manager import AllocationManager

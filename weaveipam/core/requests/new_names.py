@@ -18,7 +18,7 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.replies import Attempt, Replies
 from weaveipam.core.requests.resolve import AddressQuery, name_query
 from weaveipam.core.requests.shortage import Shortage

@@ -13,15 +13,16 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Collect, Release, Released
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
+from weaveipam.core.replication.name_claims import NameClaims
+from weaveipam.core.replication.recall import Recall
 from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.explain import format_allocation
-from weaveipam.core.requests.name_claims import NameClaims
-from weaveipam.core.requests.name_releases import released_name_place
 from weaveipam.core.requests.replies import Replies
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
+from weaveipam.core.state.sticky_names import released_name_place
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
@@ -34,12 +35,14 @@ class Releases:
         waiting: WaitingClients,
         replies: Replies,
         names: NameClaims,
+        recall: Recall,
         confirmation: Confirmation,
     ) -> None:
         self._local = local
         self._waiting = waiting
         self._replies = replies
         self._names = names
+        self._recall = recall
         self._confirmation = confirmation
         self._allocation_manager = AllocationManager(local)
 
@@ -50,7 +53,7 @@ class Releases:
             for waiting in self._waiting.of_key(request.network, request.key):
                 refusal = Refusal(Reason.CONFLICT, "the key was released while the request was waiting")
                 steps += self._replies.refuse(waiting, refusal)
-        if (why := self._names.recall.why_release_must_wait(request, self._is_lost)) is not None:
+        if (why := self._recall.why_release_must_wait(request, self._is_lost)) is not None:
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]
         existing = None
         if request.key is not None:
@@ -118,7 +121,7 @@ class Releases:
         steps = self._allocation_manager.release(allocations, now, ending)
         steps.append(Reply(request_id, Released(allocations)))
         if name is not None:
-            self._names.release(name, was_here=bool(allocations))
+            steps += self._names.release(name, was_here=bool(allocations))
         return steps
 
     @property

@@ -15,10 +15,10 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.explain import format_allocation, why_over_node_limit
-from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.new_names import NewNames
 from weaveipam.core.requests.replies import Attempt, Replies
 from weaveipam.core.requests.resolve import AddressQuery, repeated, resolve, satisfies

@@ -15,6 +15,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import RingId
+from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.explain import (
     why_late,
     why_name_not_stored,
@@ -22,7 +23,6 @@ from weaveipam.core.requests.explain import (
     why_no_name_pool,
     why_unavailable,
 )
-from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.replies import Replies
 from weaveipam.core.requests.resolve import AddressQuery

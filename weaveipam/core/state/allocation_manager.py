@@ -27,6 +27,7 @@ from weaveipam.core.protocol.records import Leased, RecordKey
 from weaveipam.core.protocol.requests.history import Ending, labels_after_repeat
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.replicas import as_claimed, is_durable_record, record_place
 
@@ -249,10 +250,15 @@ class AllocationManager:
             for address in allocation.addresses:
                 local.release(RingId(allocation.network, address.family), address, now)
             if is_durable_record(allocation) and local.has_received(*record_place(allocation)):
-                # Raise the address's version in the ring. If the address is allocated again, the electors'
-                # new record then supersedes the old one.
-                steps += local.restate(*record_place(allocation), now)
+                steps += self._end_record(record_place(allocation), now)
         return [*steps, Persist((), tuple(ended), _durability(*released))] if ended else steps
+
+    def _end_record(self, place: Place, now: float) -> list[Step]:
+        """Queues a record's tombstone, and raises the token, so that the next record supersedes both."""
+        run = self._local.rings[place[0]].at(place[1].start)
+        assert run is not None, "this daemon owns the address"
+        self._local.allocations.queue_for_replication(place, run.token)
+        return self._local.restate(*place, now)
 
     def _store_tombstone(self, allocation: Allocation) -> list[Persist]:
         """

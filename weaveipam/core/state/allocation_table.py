@@ -12,7 +12,7 @@ Terms used below:
 - A *shared* allocation is used by several containers, each under its own key, such as the pods of a virtual
   machine.
 - A *place* is the address under which the electors store their copy of an allocation (see `replicas`). The
-  table queues the places that have changed, and `NameClaims` sends the changes to the electors.
+  table queues the places that have changed, and `Replicator` sends the changes to the electors.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
+from typing import TypeAlias
 
 from ring.address import Range, meeting, union
+from ring.ring import Token
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages.voting import AddressUse
@@ -30,8 +32,12 @@ from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.history import Ending, Transition
 from weaveipam.core.protocol.values import Allocation, Loan, RingId, by_ring
 from weaveipam.core.state.expiry import Expirations
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.receipts import Receipts
-from weaveipam.core.state.replicas import is_durable_record, is_name_place, record_place
+from weaveipam.core.state.replicas import is_name_place, is_replicated, record_place
+
+PlaceQueue: TypeAlias = dict[Place, Token | None]
+"""Places whose records must be updated, oldest first, each with the token of a record that has ended."""
 
 _ring = lru_cache(RingId)
 """
@@ -65,9 +71,9 @@ class AllocationTable:
         """
         The number of allocated addresses per pool that no client uses: those of idle names, and gateways.
         """
-        self.changed_names: dict[tuple[RingId, Range], None] = {}
-        """The queue of name addresses whose allocation was added or removed. `NameClaims` drains it."""
-        self.changed_durable: dict[tuple[RingId, Range], None] = {}
+        self.changed_names: PlaceQueue = {}
+        """The queue of name addresses whose allocation was added or removed. `Replicator` drains it."""
+        self.changed_durable: PlaceQueue = {}
         """The queue of places whose durable allocation without a name was added or removed."""
         self.receipts = Receipts()
         """Which durable allocations are known to be replicated."""
@@ -254,30 +260,30 @@ class AllocationTable:
         }
         return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared_keys]
 
-    def queue_all_names(self) -> None:
-        """Queues all names for replication, in `changed_names`. Takes O(n) time."""
+    def durable(self) -> list[Allocation]:
+        """Returns the durable allocations in no particular order. Takes O(n) time."""
         allocations = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
-        self.changed_names.update(
-            (allocation.name_place, None) for allocation in allocations if allocation.name
-        )
+        return [allocation for allocation in allocations if allocation.durable]
 
-    def queue_nameless_durable(self) -> None:
-        """
-        Queues the durable allocations without a name for replication. Takes O(n) time.
+    def queue_for_replication(self, place: Place, ended: Token | None = None) -> None:
+        """Queues a place, so that its record is updated. `ended` is the token of a record to delete."""
+        queue = self._queue_of(place)
+        queue[place] = ended or queue.get(place)
 
-        Gateways and the node's own addresses are skipped, because they are never replicated.
-        """
-        for by_key in self._by_key.values():
-            for allocation in by_key.values():
-                if allocation.durable and not allocation.name:
-                    self._queue_if_replicated(allocation)
+    def is_queued(self, place: Place) -> bool:
+        """Returns whether a place is queued for replication."""
+        return place in self._queue_of(place)
 
-    def queue_for_replication(self, place: tuple[RingId, Range]) -> None:
-        """Queues a place, so that the electors' record for it is updated or deleted."""
-        (self.changed_names if is_name_place(place) else self.changed_durable)[place] = None
+    @property
+    def has_changes(self) -> bool:
+        """Whether any place is queued for replication."""
+        return bool(self.changed_names or self.changed_durable)
+
+    def _queue_of(self, place: Place) -> PlaceQueue:
+        return self.changed_names if is_name_place(place) else self.changed_durable
 
     def _queue_if_replicated(self, allocation: Allocation) -> None:
-        if allocation.name or is_durable_record(allocation):
+        if is_replicated(allocation):
             self.queue_for_replication(record_place(allocation))
 
     def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:

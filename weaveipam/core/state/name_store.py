@@ -20,12 +20,15 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import reduce
 from itertools import chain, filterfalse, islice
+from operator import xor
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Range
 from ring.ring import Token
-from weaveipam.core.protocol.decisions import NameRecord, RecordPage
+from weaveipam.core.protocol.codec import value_digest
+from weaveipam.core.protocol.decisions import NameRecord, RecordPage, RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply, RecordQuery
 from weaveipam.core.protocol.records import EndedName, NamesListed, Record, RecordKey, StoredName
@@ -38,6 +41,8 @@ Place: TypeAlias = tuple[RingId, Range]
 
 TOMBSTONES_MAX = 256
 """How many tombstones an elector stores before it asks for a new list, or more if it has more records."""
+DIGEST_RECORDS_MAX = 1024
+"""The most records that one digest covers, so that computing it does not delay clients."""
 
 
 class NameList(NamedTuple):
@@ -57,6 +62,25 @@ def names_in_use(lists: Sequence[NameList], rules: Rules = RULES) -> tuple[NameR
     for _ in merged.merge(lists, None):
         pass
     return merged.all()
+
+
+def record_version(record: NameRecord) -> tuple[object, ...]:
+    """
+    Returns a sort key by which the newer of two records of one place is greater.
+
+    A name can be stored twice with the same token, first without its addresses and then with them.
+    """
+    return record.token, record.kept is not None
+
+
+def fingerprint(record: NameRecord) -> int:
+    """Returns a 64-bit hash of a record's place and content. It omits the token, which coalescing raises."""
+    return value_digest(replace(record, token=Token(0, 0), number=0))
+
+
+def combine_fingerprints(fingerprints: Iterable[int]) -> int:
+    """Returns the digest of a set of records."""
+    return reduce(xor, fingerprints, 0)
 
 
 def in_pages(records: Iterable[NameRecord], size: int | None) -> Iterator[tuple[NameRecord, ...]]:
@@ -86,7 +110,9 @@ class NameStore:
         self._garbage: tuple[dict[Place, NameRecord], dict[Place, NameRecord]] = {}, {}
         """The records and the tombstones that `clear` has left on disk for `sweep` to delete."""
         self._index: list[Place] | None = None
-        """The sorted places of all records and tombstones, including some deleted ones. `page` builds it."""
+        """The sorted places of all records and tombstones, including some deleted ones. Queries build it."""
+        self._fingerprints: dict[Place, int] = {}
+        """A cache of the records' fingerprints."""
         _keep_newest(self._tombstones, tombstones)
         _keep_newest(self._records, filterfalse(self.has_tombstone, records))
         self._nameless = {place for place in self._records if place[1].start not in NAMES}
@@ -203,7 +229,8 @@ class NameStore:
         for record in records:
             stored_record = self._records.get(record.place)
             newest = replace(
-                record if stored_record is None else max(record, stored_record, key=_version), number=number
+                record if stored_record is None else max(record, stored_record, key=record_version),
+                number=number,
             )
             if newest != stored_record and not self.has_tombstone(newest):
                 self._records[record.place] = changed[record.place] = newest
@@ -253,6 +280,7 @@ class NameStore:
         if self.size:
             self._garbage = self._records, self._tombstones
         self._records, self._tombstones, self._list_number, self._nameless = {}, {}, 0, set()
+        self._fingerprints = {}
         return [*writes, *self.sweep(count)]
 
     def sweep(self, count: int | None = None) -> list[Persist]:
@@ -293,21 +321,34 @@ class NameStore:
         return writes, NameReply(tuple(entry.request for entry in entries), in_use, lost)
 
     def page(self, query: RecordQuery, size: int) -> RecordPage:
-        """Returns up to `size` records and tombstones that match a query. The sorted index is cached."""
-        if self._index is None:
-            self._index = sorted(self._records | self._tombstones, key=_start)
-        index, places = self._index, list[Place]()
-        for ring, part in ((span.ring, part) for span in query.spans for part in span.ranges):
-            first, stop = (bisect_left(index, (ring, at), key=_start) for at in (part.start, part.stop))
-            matches = (
-                place for place in map(index.__getitem__, range(first, stop)) if self._matches(place, query)
-            )
-            places += islice(matches, size - len(places))
+        """Returns up to `size` records and tombstones that match a query."""
+        matches = (place for place in self._places_in(query.spans) if self._matches(place, query))
+        places = list(islice(matches, size))
         names = tuple(filter(None, map(self._records.get, places)))
         if query.is_brief:
             return RecordPage(tuple(replace(name, kept=None) for name in names), (), 0, len(places) == size)
         tombstones = tuple(filter(None, map(self._tombstones.get, places)))
         return RecordPage(names, tombstones, self._list_number, len(places) == size)
+
+    def digest(self, spans: Iterable[RingRanges]) -> int | None:
+        """Returns the digest of the records in some spans, or None if they exceed `DIGEST_RECORDS_MAX`."""
+        places = list(
+            islice(filter(self._records.__contains__, self._places_in(spans)), DIGEST_RECORDS_MAX + 1)
+        )
+        if len(places) > DIGEST_RECORDS_MAX:
+            return None
+        for place in filterfalse(self._fingerprints.__contains__, places):
+            self._fingerprints[place] = fingerprint(self._records[place])
+        return combine_fingerprints(map(self._fingerprints.__getitem__, places))
+
+    def _places_in(self, spans: Iterable[RingRanges]) -> Iterator[Place]:
+        """Yields the places of the index that lie in sorted spans."""
+        if self._index is None:
+            self._index = sorted(self._records | self._tombstones, key=_start)
+        index = self._index
+        for ring, part in ((span.ring, part) for span in spans for part in span.ranges):
+            first, stop = (bisect_left(index, (ring, at), key=_start) for at in (part.start, part.stop))
+            yield from map(index.__getitem__, range(first, stop))
 
     def _matches(self, place: Place, query: RecordQuery) -> bool:
         if (record := self._records.get(place)) is not None:
@@ -349,6 +390,9 @@ class NameStore:
         delete = tuple(delete)
         self._nameless.difference_update(_nameless_places(delete))
         self._nameless.update(_nameless_places(put))
+        for record in (*put, *delete) if self._fingerprints else ():
+            if isinstance(record, StoredName):
+                self._fingerprints.pop(record.name.place, None)
         self._add_to_index(record.name.place for record in put if isinstance(record, StoredName | EndedName))
         keys = tuple(record.record_key for record in delete)
         return [*self.sweep(), Persist(tuple(put), keys, Durability.HOST)] if put or keys else []
@@ -385,7 +429,7 @@ class ListReceiver:
         new = []
         for record in records:
             stored_record = self._unlisted.pop(record.place, None)
-            if stored_record is not None and _version(stored_record) > _version(record):
+            if stored_record is not None and record_version(stored_record) > record_version(record):
                 self._superseded.append(record)
             elif (
                 stored_record is None
@@ -418,8 +462,8 @@ def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord])
     """Adds records to `newest`, and keeps the newer one where two have the same place."""
     for record in records:
         previous = newest.setdefault(record.place, record)
-        if previous is not record and (_version(record), record.number) >= (
-            _version(previous),
+        if previous is not record and (record_version(record), record.number) >= (
+            record_version(previous),
             previous.number,
         ):
             newest[record.place] = record
@@ -428,12 +472,3 @@ def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord])
 def _pop(records: dict[Place, NameRecord], count: int | None) -> list[NameRecord]:
     """Removes and returns up to `count` records, or all if it is None."""
     return [records.popitem()[1] for _ in islice(range(len(records)), count)]
-
-
-def _version(record: NameRecord) -> tuple[Token, bool]:
-    """
-    Returns a sort key by which newer records are greater.
-
-    A name can be stored twice with the same token, first without its addresses and then with them.
-    """
-    return record.token, record.kept is not None

@@ -29,6 +29,11 @@ def is_durable_record(allocation: Allocation) -> bool:
     return allocation.cluster_wide or not (allocation.name or allocation.key.startswith((GATEWAY, NODE)))
 
 
+def is_replicated(allocation: Allocation) -> bool:
+    """Returns whether the electors store a record for an allocation."""
+    return bool(allocation.name) or is_durable_record(allocation)
+
+
 def record_place(allocation: Allocation) -> Place:
     """
     Returns the address under which the electors store the record of an allocation.

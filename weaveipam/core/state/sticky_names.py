@@ -28,15 +28,15 @@ from ring.address import Family, Range, meeting
 from ring.ring import EMPTY, Ring
 from weaveipam.core.protocol.decisions import NameRecord
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.keys import cluster_name, shared_key
+from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX, cluster_name, shared_key
 from weaveipam.core.protocol.messages.transfer import SpaceRequest
 from weaveipam.core.protocol.name_pools import automatic_name
-from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.values import NAMES, Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.pools import Pools
-from weaveipam.core.state.replicas import inherited_from, record_place, replica_of
+from weaveipam.core.state.replicas import inherited_from, is_replicated, record_place, replica_of
 
 PROVISIONAL_TTL_S = 60
 """Seconds after which a new name's provisional allocation expires, if no client has received it."""
@@ -90,6 +90,36 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
         return NameRecord(ring, address, run.token)
     origin = "" if allocation.name else inherited_from(allocation) or local.me.name
     return NameRecord(ring, address, run.token, replica_of(allocation), origin=origin)
+
+
+def own_record(local: LocalState, place: Place) -> NameRecord | None:
+    """Returns the record that the disk calls for at a place, or None if it calls for none or is not owned."""
+    allocation = local.allocations.at(place[0], place[1].start)
+    if allocation is None or not is_replicated(allocation) or record_place(allocation) != place:
+        return None
+    return name_record(local, place, allocation) if local.has_received(*place) else None
+
+
+def released_name_place(request: Release, released: Sequence[Allocation]) -> Place | None:
+    """
+    Returns the name address of the sticky name that a release deletes, or None if it deletes no name.
+
+    Releasing an idle name's key counts even if no allocation was found, because the client may be repeating a
+    release whose tombstone was never stored.
+    """
+    name = released_name(request, released)
+    return (RingId(request.network, Family.V6), name_address(name)) if name else None
+
+
+def released_name(request: Release, released: Sequence[Allocation]) -> str:
+    """Returns the sticky name that a release deletes, or "" if it deletes no name."""
+    if released:
+        return released[0].name if released[0].is_idle else ""
+    return (
+        request.key.removeprefix(IDLE_NAME_PREFIX)
+        if request.key and request.key.startswith(IDLE_NAME_PREFIX)
+        else ""
+    )
 
 
 def as_provisional(allocation: Allocation, *, is_new: bool) -> Allocation:

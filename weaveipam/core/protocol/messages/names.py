@@ -33,7 +33,7 @@ class NameAction(IntEnum):
     LOOKUP = 3
     """Only report whether a record is stored."""
     CHECK = 4
-    """Asks the owner whether the name is still in use. It responds only if not, with an `END`."""
+    """COMPAT(0.5.0, running): asks the owner to send an `END` if the name is no longer in use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +56,12 @@ class RecordQuery:
     """Whether to omit the tombstones, and the allocations inside the records."""
     origin: str = ""
     """If it is not empty, only records with this `origin` are returned."""
+    digest: int | None = None
+    """
+    The digest of the records that the sender expects. If the receiver's are equal, it sends no page.
+
+    COMPAT(0.5.0, running): that release ignores it, and always sends the page.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +96,8 @@ class NameReply:
     """Whether the sender keeps the records of allocations without a name. Release 0.3.0 soon deletes them."""
     page: Annotated[RecordPage | None, Since(4)] = None
     """The result of the request's `query`."""
+    agrees: Annotated[bool, Since(4)] = False
+    """Whether the sender's records match the digest in the `query`."""
 
 
 NameMessage: TypeAlias = NameRequest | NameReply

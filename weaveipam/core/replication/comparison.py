@@ -25,7 +25,7 @@ from weaveipam.core.protocol.decisions import SURVIVORS_SKIP, ClusterConfig, Nam
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Leased, Receipt
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests.replication import SELF_QUORUM_ELECTORS_MAX
+from weaveipam.core.replication.replica_set import SELF_QUORUM_ELECTORS_MAX
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same

@@ -1,17 +1,16 @@
 """
-Fetches the electors' replicas of this node's durable allocations, after the daemon has changed identity.
+Fetches the electors' records of this node's durable allocations, after the daemon has changed identity.
 
 A daemon takes a new identity if it was removed, or if its disk was replaced or restored. Its disk may then
 lack some allocations, and contain others that have since been released. Requests for durable keys therefore
-wait until a quorum of the electors (voting members) has sent its replicas. Ordinary pods do not wait.
+wait until a quorum of the electors has sent its records. Ordinary pods do not wait.
 
-A replica is called a *record*, and the address under which it is stored is its *place*. The fetch has two
-phases:
+The fetch has two phases:
 
 1. Find the places of all records that were made on this node, regardless of who owns those addresses now.
 2. Read the newest record or tombstone at each of those places.
 
-`comparison.py` then applies the result to the disk. It also explains *unverified* and *foreign* allocations.
+`comparison.py` then applies the result to the disk.
 """
 
 from __future__ import annotations
@@ -20,7 +19,6 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from random import Random
-from typing import TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer
@@ -28,26 +26,22 @@ from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.keys import CNI, GATEWAY, NODE
-from weaveipam.core.protocol.messages.names import NameReply, NameRequest
+from weaveipam.core.protocol.messages.names import NameReply
 from weaveipam.core.protocol.records import Recalled, Record
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.requests.comparison import Comparison
-from weaveipam.core.requests.record_fetch import RecordFetch
+from weaveipam.core.replication.comparison import Comparison
+from weaveipam.core.replication.record_fetch import PAUSE_MAX, RecordFetch, SendRequest
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 from weaveipam.core.state.name_store import NameList, Place, names_in_use
 from weaveipam.core.state.replicas import is_durable_record, record_place
-from weaveipam.core.state.sticky_names import sticky_name_of
+from weaveipam.core.state.sticky_names import released_name_place, sticky_name_of
 
-PAUSE_MAX = 8
-"""The longest pause before a request for records is retransmitted, in multiples of `repeat_s`."""
-
-SendRequest: TypeAlias = Callable[[Peer, NameRequest, float], list[Step]]
-"""A function that sends a request to a member that stores records. Its last argument is the current time."""
+_WHY_LISTED = "a decision is being made about this key's record. Try again."
 
 
 class Recall:
@@ -80,7 +74,7 @@ class Recall:
 
     # Clients
 
-    def _is_pending(self) -> bool:
+    def is_pending(self) -> bool:
         """Returns whether the records have yet to be fetched, and schedules the fetch if so."""
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
@@ -95,14 +89,14 @@ class Recall:
         if existing is not None:
             return self._may_be_outdated(existing)
         is_plain = not (request.dry_run or sticky_name_of(request) or request.key.startswith((GATEWAY, NODE)))
-        return request.durable and is_plain and self._is_pending()
+        return request.durable and is_plain and self.is_pending()
 
     def _may_be_outdated(self, allocation: Allocation) -> bool:
         """Returns whether the electors' records may show that an allocation on the disk is outdated."""
         if self._local.allocations.receipts.is_unverified(allocation):
             return True
         return (
-            is_durable_record(allocation) and self._local.foreign.includes(allocation) and self._is_pending()
+            is_durable_record(allocation) and self._local.foreign.includes(allocation) and self.is_pending()
         )
 
     def why_waiting(self) -> str:
@@ -136,12 +130,15 @@ class Recall:
         else:
             return None
         if allocation is None:
+            name = released_name_place(request, ())
+            if name is not None and self._is_listed(name):
+                return _WHY_LISTED
             may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
             if may_be_durable and not local.readiness.serving:
                 # Until it has heard from other members, a daemon cannot know whether its disk is new or
                 # outdated.
                 return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
-            return self.why_waiting() if may_be_durable and self._is_pending() else None
+            return self.why_waiting() if may_be_durable and self.is_pending() else None
         if self._may_be_outdated(allocation):
             return self.why_waiting()
         if not (local.foreign.includes(allocation) and local.allocations.receipts.is_confirmed(allocation)):
@@ -149,12 +146,15 @@ class Recall:
         ring, address = record_place(allocation)
         holder = local.holder_at(ring, address.start)
         if local.is_earlier(holder):
-            # A ballot has already collected this daemon's records, and would not include the tombstone.
-            is_listed = self._state.freezes_names
-            return "a decision is being made about this key's record. Try again." if is_listed else None
+            return _WHY_LISTED if self._is_listed((ring, address)) else None
         if holder is None or holder == local.me or is_lost(allocation):
             return None
         return f"{holder.name} has inherited key {allocation.key}. Release it there, or wait for that daemon."
+
+    def _is_listed(self, place: Place) -> bool:
+        """Returns whether a ballot has collected an earlier identity's record, and would miss a tombstone."""
+        holder = self._local.holder_at(place[0], place[1].start)
+        return self._state.freezes_names and self._local.is_earlier(holder)
 
     # Fetching the records
 
@@ -180,7 +180,7 @@ class Recall:
         if now < self.wake_at:
             return []
         if self._fetch is None:
-            if not self._is_pending():
+            if not self.is_pending():
                 self._resend_tombstones()
                 self._retry.stop()
                 return []

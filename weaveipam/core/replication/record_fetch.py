@@ -1,21 +1,21 @@
 """
 Fetches the records for certain address ranges from the members that store them, one page at a time.
 
-A *record* is the replica of a sticky name or a durable allocation, and is stored under one of its addresses.
-The electors (voting members) store the records, as does a standby if there is only one elector. `recall` and
-`stale_records` use this module to read back the records that concern their own daemon.
+`recall` and `reconciliation` use this module to read back the records that concern their own daemon.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from random import Random
+from typing import TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer, Token
 from weaveipam.core.protocol.decisions import NameRecord, RingRanges
+from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply, NameRequest, RecordQuery
 from weaveipam.core.protocol.values import RingId, by_ring
 from weaveipam.core.state.extent import merge_spans
@@ -23,6 +23,11 @@ from weaveipam.core.state.name_store import NameList
 
 RANGES_MAX = 256
 """The most ranges in one query."""
+PAUSE_MAX = 8
+"""The longest pause before a query is retransmitted, in multiples of `repeat_s`."""
+
+SendRequest: TypeAlias = Callable[[Peer, NameRequest, float], list[Step]]
+"""A function that sends a request to a member that stores records. Its last argument is the current time."""
 
 
 @dataclass(slots=True)
@@ -34,14 +39,16 @@ class _Source:
     request: int
     """The random number that identifies the request for the next page."""
     pages: list[NameList] = field(default_factory=list)
+    has_replied: bool = False
 
 
 class RecordFetch:
     """
     One paginated query to several members.
 
-    The caller sends the requests from `request_for`, and passes the replies to `take`. `is_brief` and
-    `origin` are passed on in each `RecordQuery`, which documents them.
+    The caller sends the requests from `request_for`, and passes the replies to `take`. `is_brief`,
+    `origin` and `digest` are passed on in the `RecordQuery`, which documents them. A digest requires that the
+    spans fit into one query.
     """
 
     def __init__(
@@ -52,19 +59,25 @@ class RecordFetch:
         *,
         is_brief: bool,
         origin: str = "",
+        digest: int | None = None,
     ) -> None:
-        self._ranges = [(span.ring, part) for span in merge_spans(spans) for part in span.ranges]
+        self.ranges = [(span.ring, part) for span in merge_spans(spans) for part in span.ranges]
         self._rng = rng
         self._is_brief = is_brief
         self._origin = origin
-        self._sources = {member: self._new_source() for member in sorted(members) if self._ranges}
-        self.responses: dict[Peer, list[NameList]] = {member: [] for member in members if not self._ranges}
-        """The pages of each member that has sent its last page. In a brief fetch, the lists stay empty."""
+        self._digest = digest
+        self._sources = {member: self._new_source() for member in sorted(members) if self.ranges}
+        self.responses: dict[Peer, list[NameList]] = {member: [] for member in members if not self.ranges}
+        """
+        The pages of each member that has sent its last page. In a brief fetch, the lists stay empty.
+
+        A member that has confirmed the digest is neither in this dictionary nor awaited.
+        """
         self.unable: set[Peer] = set()
         """COMPAT(0.4.0, running): members that have replied, but do not list their records."""
 
     def _new_source(self) -> _Source:
-        return _Source(self._ranges, self._rng.getrandbits(63))
+        return _Source(self.ranges, self._rng.getrandbits(63))
 
     @property
     def awaited(self) -> list[Peer]:
@@ -80,16 +93,23 @@ class RecordFetch:
         # query.
         record = NameRecord(ring, Range(first.start, first.start + 1), Token(0, 0))
         entry = NameEntry(source.request, NameAction.LOOKUP, record)
-        return NameRequest(number, (entry,), RecordQuery(tuple(spans), self._is_brief, self._origin))
+        digest = self._digest if source.rest is self.ranges else None
+        return NameRequest(number, (entry,), RecordQuery(tuple(spans), self._is_brief, self._origin, digest))
 
     def take(self, member: Peer, reply: NameReply) -> Sequence[NameRecord] | None:
         """Returns the records in a reply and advances the fetch, or None if the reply is not awaited."""
         source, page = self._sources.get(member), reply.page
         if source is None or reply.done != (source.request,):
             return None
+        is_first_reply, source.has_replied = not source.has_replied, True
+        if page is None and is_first_reply and not reply.agrees:
+            # Until it has heard from a member, this daemon writes a wire version that omits the query.
+            source.request = self._rng.getrandbits(63)
+            return ()
         if page is None:
             del self._sources[member]
-            self.unable.add(member)
+            if not reply.agrees:
+                self.unable.add(member)
             return ()
         # `listed` changes when a decision replaces all of the member's records. The earlier pages are then
         # outdated, so start over.

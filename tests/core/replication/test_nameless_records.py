@@ -9,8 +9,8 @@ import pytest
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck
-from weaveipam.core.requests.name_claims import IN_FLIGHT_MAX
-from weaveipam.core.requests.replication import OVERDUE_S
+from weaveipam.core.replication.backlog import OVERDUE_S
+from weaveipam.core.replication.outbox import IN_FLIGHT_MAX
 
 
 @pytest.fixture

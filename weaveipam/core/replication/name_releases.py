@@ -1,7 +1,7 @@
 """
 Delays the response to the release of a sticky name until a quorum has stored the name's tombstone.
 
-The electors (voting members) store a replica of each sticky name. If this daemon were lost before they had
+The electors store a record of each sticky name. If this daemon were lost before they had
 learned of the release, they would restore the name with its old addresses.
 
 A sticky name that no container uses is *idle*, and its addresses are allocated to an internal key that
@@ -12,19 +12,17 @@ its address.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import NamedTuple
 
-from ring.address import Family
 from weaveipam.core.protocol.effects import Reply, Step
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Release, Released
-from weaveipam.core.protocol.values import Allocation, RingId
-from weaveipam.core.requests.name_claims import NameClaims
+from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.sticky_names import name_address
+from weaveipam.core.state.sticky_names import released_name, released_name_place
 
 TIMEOUT_FACTOR = 8
 """How long a response waits for the electors, in multiples of `donor_timeout_s`."""
@@ -70,7 +68,7 @@ class NameReleases:
         place = released_name_place(request, released.allocations)
         if place is None or not self._claims.is_ending(place):
             return [response]
-        name = _released_name(request, released.allocations)
+        name = released_name(request, released.allocations)
         deadline = now + TIMEOUT_FACTOR * self._local.settings.donor_timeout_s
         self._delayed.append(_Delayed(name, place, response, refuse, deadline))
         return []
@@ -111,24 +109,3 @@ class NameReleases:
             f"again. Until then, the name can get its addresses back if {self._local.me.name} is removed."
         )
         return Refusal(Reason.NOT_READY, detail)
-
-
-def released_name_place(request: Release, released: Sequence[Allocation]) -> Place | None:
-    """
-    Returns the name address of the sticky name that a release deletes, or None if it deletes no name.
-
-    Releasing an idle name's key counts even if no allocation was found, because the client may be repeating a
-    release whose tombstone was never stored.
-    """
-    name = _released_name(request, released)
-    return (RingId(request.network, Family.V6), name_address(name)) if name else None
-
-
-def _released_name(request: Release, released: Sequence[Allocation]) -> str:
-    if released:
-        return released[0].name if released[0].is_idle else ""
-    return (
-        request.key.removeprefix(IDLE_NAME_PREFIX)
-        if request.key and request.key.startswith(IDLE_NAME_PREFIX)
-        else ""
-    )

@@ -3,9 +3,9 @@ Checks that durable allocations and sticky names survive the loss of any one dis
 
 Daemons replicate these *records* to other members, because their users, such as virtual machines, outlive a
 host. The checker remembers the latest successful response for each key, which it calls a *statement*: either
-the key has certain addresses, or it is released. A statement must stay true until the client requests the
-opposite. An ordinary key belongs to the node name at which it was requested, so its statement still applies
-after that node has been reinstalled.
+the key has certain addresses and a certain TTL, or it is released. A statement must stay true until the
+client requests something else. An ordinary key belongs to the node name at which it was requested, so its
+statement still applies after that node has been reinstalled.
 
 A *loss* occurs when a disk is replaced, damaged or restored from a snapshot, or when a daemon is lost, is
 removed or leaves. A loss excuses a broken statement only if no protocol could have preserved it:
@@ -15,10 +15,12 @@ removed or leaves. A loss excuses a broken statement only if no protocol could h
   cluster-wide key, and the allocation or release of a sticky name, wait for a quorum. They are therefore
   replicated immediately if there are three or more electors, or if the cluster is healthy.
 - The cluster had no redundancy, because it had not been healthy for long enough since the previous loss or
-  since it formed. Such a loss excuses all statements.
+  since it formed. This excuses the keys that one of the lost disks may have held. It excuses a release if
+  that was not replicated, or if one of the disks was restored from a snapshot, which may contain the record.
 - A daemon took a new identity before it had replicated a release. The tombstones that it still had to send
   were only in memory.
-- A restored daemon served without waiting for the other members. This also excuses all statements.
+- A restored daemon served without waiting for the other members. Until the cluster is healthy again, this
+  excuses the keys that were ever requested or held there, and those whose addresses it allocates.
 
 Nothing is known about an excused key until its next statement.
 
@@ -27,6 +29,7 @@ latest loss in the run: `replaced`, `damaged`, `rolled-back`, `restored`, `remov
 
 - `changed`: a repeated request got different addresses.
 - `taken`: another key got one of the addresses.
+- `outdated`: a daemon reports another TTL than the one that the client last received.
 - `refused`: a healthy cluster rejected a repeated request.
 - `missing`: no daemon of a healthy cluster lists the key with its addresses.
 - `leftover`: a daemon of a healthy cluster also lists the key with other addresses.
@@ -62,6 +65,17 @@ REDUNDANT_ELECTORS_MIN = 3
 """The smallest number of electors for which every quorum includes at least two disks."""
 COMPARE_DELAY_S = 1.0
 """Seconds after a response before the key is compared with the daemons' lists, as it may still be moving."""
+SNAPSHOT_LOSSES = frozenset({"rolled-back", "restored"})
+"""The causes of a loss that brings back older records."""
+
+
+@dataclass(slots=True)
+class _Ttl:
+    """The TTL in a key's statement. It can change, and be lost, while the addresses stay."""
+
+    seconds: int | None
+    stated_at: float
+    is_replicated: bool = False
 
 
 @dataclass(slots=True)
@@ -73,8 +87,12 @@ class _Key:
     """The addresses in the latest statement. Empty if the key is released, and None if nothing is known."""
     stated_at: float = 0.0
     is_replicated: bool = False
+    ttl: _Ttl | None = None
+    """None if nothing is known about the TTL."""
     holders: set[str] = field(default_factory=set)
     """The machines whose disks may have the key's latest state."""
+    former_holders: set[str] = field(default_factory=set)
+    """The machines that are no longer in `holders`, but whose snapshots may have the key."""
     identity: Peer | None = None
     """The identity of the daemon that made the statement."""
     request: RecordRequested | None = None
@@ -107,17 +125,19 @@ class Records:
         """All identities that each machine has had, by machine name."""
         self._is_redundant = False
         """Whether the cluster has replicated its records since the latest loss."""
-        self._served_stale_state = False
-        """Whether a daemon with a restored disk served without reaching an up-to-date member."""
+        self._recent_losses: set[tuple[str, str]] = set()
+        """The machine and the cause of each loss since the cluster last had redundancy."""
+        self._stale_machines: set[str] = set()
+        """The machines that have served from a restored disk without reaching an up-to-date member."""
         self._cause = "none"
         """The kind of the latest loss, for the tags of violations."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         request = self._pending.on_fact(fact)
         match fact:
-            case RecordRequested():
+            case RecordRequested() if fact.kind != "volatile":
                 self._start_request(fact)
-            case RecordResult():
+            case RecordResult() if fact.key in self._keys:
                 yield from self._check_response(fact)
             case Replicated():
                 yield from self._audit(fact)
@@ -148,7 +168,8 @@ class Records:
                     self._end_identity(fact.machine)
                 identities.add(fact.identity)
             case RecordsLost():
-                self._served_stale_state = self._served_stale_state or fact.isolated
+                if fact.isolated:
+                    self._stale_machines.add(fact.machine)
                 self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
             case PowerLost(permanently=True, lost=True) | Departed():
                 self._apply_loss(fact.machine, "removed")
@@ -168,11 +189,26 @@ class Records:
     def _apply_loss(self, machine: str, cause: str) -> None:
         """Records a loss at a machine, and drops the statements that the loss excuses."""
         self._lost |= self._identities.get(machine, set())
+        self._recent_losses.add((machine, cause))
         for key in self._keys.values():
             key.overlaps_loss = key.request is not None
-            if not self._is_redundant or (machine in key.holders and not key.is_replicated):
+            if self._may_be_lost(key, is_replicated=key.is_replicated):
                 key.addresses = None
+            if key.ttl is not None and self._may_be_lost(key, is_replicated=key.ttl.is_replicated):
+                key.ttl = None
         self._is_redundant, self._cause = False, cause
+
+    def _may_be_lost(self, key: _Key, *, is_replicated: bool) -> bool:
+        """Returns whether the recent losses may have destroyed every copy of a statement about a key."""
+        has_lost_holder = any(machine in key.holders for machine, _ in self._recent_losses)
+        if self._is_redundant:
+            return has_lost_holder and not is_replicated
+        if key.addresses:
+            return has_lost_holder
+        return not is_replicated or any(cause in SNAPSHOT_LOSSES for _, cause in self._recent_losses)
+
+    def _was_at_stale_machine(self, key: _Key) -> bool:
+        return not self._stale_machines.isdisjoint((*key.holders, *key.former_holders))
 
     # Statements
 
@@ -183,6 +219,8 @@ class Records:
         # A request for the opposite of the latest statement ends that statement.
         if request.is_allocation != bool(key.addresses):
             key.addresses = None
+        if key.addresses is None or request.ttl_s is not None:
+            key.ttl = None
 
     def _check_response(self, response: RecordResult) -> Iterator[str]:
         """Checks a response against the key's latest statement, and makes it the new statement."""
@@ -201,7 +239,11 @@ class Records:
         if old and old != new:
             text = f"{request.machine} allocated {_format(new)} to {response.key}, which had {_format(old)}"
             yield from self._report("changed", key, text)
+        elif old and key.ttl is not None and key.ttl.seconds != response.ttl_s:
+            yield from self._report_ttl(response.key, key, request.machine, response.ttl_s)
         yield from self._check_taken(response.key, request.machine, new)
+        if new and key.ttl is None and not key.overlaps_loss:
+            key.ttl = _Ttl(response.ttl_s, response.when)
         if old != new:
             waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and request.is_allocation)
             has_two_disks = (
@@ -227,21 +269,29 @@ class Records:
     def _check_taken(self, new_key: str, machine: str, addresses: Sequence[Address]) -> Iterator[str]:
         for name, key in self._keys.items():
             if key.addresses and name != new_key and overlaps(key.addresses, addresses):
+                if machine in self._stale_machines:
+                    key.addresses = None
+                    continue
                 text = f"{machine} allocated {_format(key.addresses)} to {new_key}, but {name} has it"
                 yield from self._report("taken", key, text)
 
     def _audit(self, fact: Replicated) -> Iterator[str]:
         """Marks sufficiently old statements as replicated, and compares them with the daemons' lists."""
-        self._is_redundant = True
+        for key in filter(self._was_at_stale_machine, self._keys.values()):
+            key.addresses = None
+        self._is_redundant, self._recent_losses, self._stale_machines = True, set(), set()
         listed: dict[str, list[Holding]] = {}
         for holding in fact.holdings:  # a daemon renames a duplicate key to `KEY of NODE`
             listed.setdefault(holding.key.partition(" of ")[0], []).append(holding)
         for name, key in self._keys.items():
             holdings = listed.get(name, [])
             key.holders.update(holding.machine for holding in holdings)
+            if key.ttl is not None and key.ttl.stated_at <= fact.since:
+                key.ttl.is_replicated = True
             if key.stated_at <= fact.since:
                 key.is_replicated = True
                 if key.comparable_at <= fact.when:
+                    key.former_holders |= key.holders
                     key.holders = {holding.machine for holding in holdings}
                     yield from self._compare(name, key, holdings)
 
@@ -261,16 +311,23 @@ class Records:
             yield from self._report("missing", key, text)
         elif mismatches:
             yield from self._report("leftover", key, f"{name} has {_format(key.addresses)}, but {details}")
+        elif key.ttl is not None and key.ttl.seconds != holdings[0].ttl_s:
+            yield from self._report_ttl(name, key, holdings[0].machine, holdings[0].ttl_s)
+
+    def _report_ttl(self, name: str, key: _Key, machine: str, ttl_s: int | None) -> Iterator[str]:
+        assert key.ttl is not None
+        text = f"{name} got the TTL {key.ttl.seconds} at {key.ttl.stated_at:.2f} s, but {machine} has {ttl_s}"
+        yield from self._report("outdated", key, text)
 
     def _report(self, rule: str, key: _Key, text: str) -> Iterator[str]:
         """
-        Yields a violation, unless a restored daemon has served without waiting for its peers.
+        Yields a violation, unless the key was at a restored daemon that has served without its peers.
 
         The statement is dropped, so that the violation is reported only once.
         """
-        key.addresses = None
+        key.addresses = key.ttl = None
         tag = f"{rule}/{key.kind}/{self._cause}"
-        if not self._served_stale_state:
+        if not self._was_at_stale_machine(key):
             yield f"[{tag}] {text} (stated at {key.stated_at:.2f} s)"
 
 

@@ -242,8 +242,12 @@ class NameResult:
     durable: bool = False
 
 
-RecordKind: TypeAlias = Literal["ordinary", "cluster", "sticky"]
-"""The kind of a durable record: a durable key of one node, a durable cluster-wide key, or a sticky name."""
+RecordKind: TypeAlias = Literal["ordinary", "cluster", "sticky", "volatile"]
+"""
+The kind of a durable record: a durable key of one node, a durable cluster-wide key, or a sticky name.
+
+A `volatile` key is not durable. It has no record, but an old disk that contains it can conflict with one.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,6 +261,8 @@ class RecordRequested:
     machine: str
     is_allocation: bool
     """True for an allocation, and False for a release."""
+    ttl_s: int | None = None
+    """The requested TTL, or None if the request keeps the current one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,6 +279,8 @@ class RecordResult:
     """Whether the cluster was healthy throughout the request, and had been for a while before it."""
     detail: str = ""
     """Why the request failed."""
+    ttl_s: int | None = None
+    """The TTL of the allocation in the response."""
 
 
 class Holding(NamedTuple):
@@ -282,6 +290,7 @@ class Holding(NamedTuple):
     key: str
     """The key, or the sticky name."""
     addresses: tuple[tuple[RingId, Range], ...]
+    ttl_s: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

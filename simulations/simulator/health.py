@@ -132,6 +132,7 @@ def holdings_of(machine: Machine) -> list[Holding]:
             machine.name,
             allocation.key if allocation.cluster_wide else allocation.name or allocation.key,
             addresses_of(allocation),
+            allocation.ttl_s,
         )
         for allocation in (listing.allocations if isinstance(listing, Allocations) else ())
         if allocation.durable or allocation.name

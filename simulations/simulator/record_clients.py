@@ -16,6 +16,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from ring.address import Family
+from ring.ring import Ring
 from simulations.checkers.base import Address
 from simulations.simulator.clients import RETRY_S
 from simulations.simulator.facts import RecordKind, RecordRequested, RecordResult
@@ -35,8 +37,10 @@ from weaveipam.core.protocol.requests.allocation import (
     Want,
 )
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
-from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.requests.status import GetRing, RingView
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, RingId
 from weaveipam.core.state.replicas import renamed_key
+from weaveipam.core.state.sticky_names import name_address
 
 WAIT_S = 3.0
 """Seconds for which a request may wait at the daemon."""
@@ -78,8 +82,14 @@ class RecordClients:
         self._state.clients.other_keys += [key, *(renamed_key(key, name) for name in self._world.machines)]
         return client
 
-    def allocate(self, client: RecordClient, machine: Machine, address: Address | None = None) -> None:
-        """Requests the client's addresses from a running daemon, or specifically `address` if it is given."""
+    def allocate(
+        self, client: RecordClient, machine: Machine, address: Address | None = None, ttl_s: int | None = None
+    ) -> None:
+        """
+        Requests the client's addresses from a running daemon, or specifically `address` if it is given.
+
+        `ttl_s` sets or changes the TTL of a key. The key must not expire before the run ends.
+        """
         want = Want(pools=(self._state.clients.client_pools()[0].name,))
         if address is not None:
             want = replace(want, family=address[0].family, within=(address[1],))
@@ -88,10 +98,11 @@ class RecordClients:
             pod = f"pod-{self._world.next_request()}"
             request = replace(request, key=pod, name=client.key, sticky=True)
         else:
-            request = replace(request, durable=True, cluster_wide=client.kind == "cluster")
+            is_durable, is_cluster_wide = client.kind != "volatile", client.kind == "cluster"
+            request = replace(request, durable=is_durable, cluster_wide=is_cluster_wide, ttl_s=ttl_s)
         if client.is_held and self._monitor.unremoved():
             self._state.count("repeated-before-removal")
-        report_result = self._report_request(client, machine, is_allocation=True)
+        report_result = self._report_request(client, machine, is_allocation=True, ttl_s=request.ttl_s)
 
         def on_response(response: Response | None) -> None:
             if isinstance(response, Allocated):
@@ -163,6 +174,22 @@ class RecordClients:
             ]
         return matches
 
+    def name_owner(self, client: RecordClient) -> Machine | None:
+        """
+        Returns the machine that controls a sticky name, or None unless all running daemons agree on one.
+
+        The name address may still belong to an earlier identity of that machine's daemon.
+        """
+        ring, address = RingId(DEFAULT_NETWORK, Family.V6), name_address(client.key).start
+        names = set[str]()
+        for machine in self._world.running():
+            view = machine.show(GetRing(ring)) if machine.idle else None
+            run = Ring.of(view.runs).at(address) if isinstance(view, RingView) else None
+            if run is None or run.owner != run.author:
+                return None
+            names.add(run.owner.name)
+        return next((machine for machine in self._world.running() if names == {machine.name}), None)
+
     def clean_up(self) -> bool:
         """Releases all of the clients' records without checking them. Returns whether none were left."""
         is_complete = all(machine.idle for machine in self._world.running())
@@ -175,13 +202,13 @@ class RecordClients:
         return is_complete and not matches
 
     def _report_request(
-        self, client: RecordClient, machine: Machine, *, is_allocation: bool
+        self, client: RecordClient, machine: Machine, *, is_allocation: bool, ttl_s: int | None = None
     ) -> Callable[[tuple[Address, ...] | None, set[str], Response | None], None]:
         """Reports a request to the checkers, and returns a function that reports its `RecordResult`."""
         assert not client.is_busy
         world, was_healthy = self._world, self._monitor.is_healthy
         client.is_busy = True
-        world.emit(RecordRequested(world.now, client.key, client.kind, machine.name, is_allocation))
+        world.emit(RecordRequested(world.now, client.key, client.kind, machine.name, is_allocation, ttl_s))
 
         def report_result(
             addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None
@@ -189,7 +216,10 @@ class RecordClients:
             client.is_busy = False
             is_healthy = was_healthy and self._monitor.is_healthy
             detail = response.detail if isinstance(response, Refusal) else ""
-            world.emit(RecordResult(world.now, client.key, addresses, frozenset(holders), is_healthy, detail))
+            result = RecordResult(world.now, client.key, addresses, frozenset(holders), is_healthy, detail)
+            if isinstance(response, Allocated):
+                result = replace(result, ttl_s=response.allocation.ttl_s)
+            world.emit(result)
 
         return report_result
 

@@ -10,7 +10,7 @@ lost, and the checkers must excuse most losses. These runs proceed in rounds ins
 3. One disk is lost.
 4. An operator removes the lost daemon identity, sometimes during further transient faults.
 
-Clients allocate, repeat and release their records throughout.
+Clients allocate, repeat and release their records throughout, and change their TTLs.
 """
 
 from __future__ import annotations
@@ -42,6 +42,10 @@ KINDS: tuple[RecordKind, ...] = ("ordinary", "ordinary", "cluster", "sticky")
 """The kinds of record that new clients choose from. Ordinary keys are twice as likely."""
 CLIENTS_MAX = 32
 """The most clients in one run."""
+TTL_CHANCE = 0.3
+"""The probability that a request sets a new TTL. Only ordinary keys can have one."""
+TTL_RANGE_S = 86_400, 30 * 86_400
+"""The bounds of the requested TTLs, which are long enough that no key expires."""
 REQUESTS_PER_S = (1.0, 4.0, 10.0)
 """The possible request rates of a run."""
 OUTAGE_CHANCE, DOWNGRADE_CHANCE = 0.4, 0.15
@@ -108,17 +112,18 @@ class _Workload:
         rng, machine = self._rng, self._stage.records.machine_for(client, preferred)
         if machine is None:
             return
+        ttl_s = rng.randint(*TTL_RANGE_S) if client.kind == "ordinary" and rng.random() < TTL_CHANCE else None
         if client.is_releasing or (client.is_held and rng.random() < 1 / 3):
             self._release(client, machine)
         elif client.is_held:
-            self._clients.allocate(client, machine)
+            self._clients.allocate(client, machine, ttl_s=ttl_s)
         elif self._stage.world.now >= client.may_allocate_at and (
             not client.addresses or rng.random() < 1 / 2
         ):
             # Requesting another key's address quickly reveals if that address has wrongly become free.
             other = rng.choice(list(self._clients.by_key.values()))
             is_static = other.addresses and rng.random() < 1 / 2
-            self._clients.allocate(client, machine, other.addresses[0] if is_static else None)
+            self._clients.allocate(client, machine, other.addresses[0] if is_static else None, ttl_s)
 
     def _release(self, client: RecordClient, machine: Machine) -> None:
         if client.kind == "ordinary":
@@ -129,6 +134,9 @@ class _Workload:
         is_settled = not self._stage.records.monitor.unremoved() and not self._stage.fault_state.gone
         if len(matches) == 1 and is_settled and self._rng.random() < 1 / 2:
             self._clients.release(client, matches[0][0], everywhere=False)
+        elif client.kind == "sticky" and not matches and (owner := self._clients.name_owner(client)):
+            # The owner's daemon may have lost the name together with its disk.
+            self._clients.release(client, owner, everywhere=False)
         else:
             self._clients.release(client, machine, everywhere=True)
 

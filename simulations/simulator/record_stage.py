@@ -55,7 +55,9 @@ class RecordStage:
 
     # Clients
 
-    def allocate(self, key: str, kind: RecordKind, at: str, address_of: str = "") -> None:
+    def allocate(
+        self, key: str, kind: RecordKind, at: str, address_of: str = "", ttl_s: int | None = None
+    ) -> None:
         """
         Requests a new or existing key, and waits for the response.
 
@@ -63,7 +65,7 @@ class RecordStage:
         """
         client = self.clients.by_key.get(key) or self.clients.add(key, kind, at)
         address = self.clients.by_key[address_of].addresses[0] if address_of else None
-        self.clients.allocate(client, self._world.machines[at], address)
+        self.clients.allocate(client, self._world.machines[at], address, ttl_s)
         self._wait(lambda: not client.is_busy, RESPONSE_S)
 
     def release(self, key: str, at: str) -> None:
@@ -76,7 +78,7 @@ class RecordStage:
         """Repeats the request of each idle client that holds addresses, on its own node if possible."""
         for client in self.clients.by_key.values():
             machine = self.machine_for(client, self._world.machines[client.node])
-            if client.is_held and not client.is_busy and machine is not None:
+            if client.is_held and client.kind != "volatile" and not client.is_busy and machine is not None:
                 self.clients.allocate(client, machine)
         busy = [client for client in self.clients.by_key.values() if client.is_busy]
         self._wait(lambda: not any(client.is_busy for client in busy), RESPONSE_S)

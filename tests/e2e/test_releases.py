@@ -22,7 +22,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.relay import Relay
-from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, check_out
+from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_5, check_out
 from weaveipam import AsyncClient, Client, IncompleteError
 from weaveipam.cli.backup.file import Backup, encode_backup
 from weaveipam.core.protocol.records import Record, StoredName
@@ -408,6 +408,38 @@ def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, pr
     remove(b, a, [b, c])
 
     assert b.held() | c.held() == had
+
+
+@pytest.mark.nightly
+def test_records_agree_through_an_upgrade_from_0_5_and_back(
+    make_hosts: MakeHosts, sources_of: SourcesOf
+) -> None:
+    """
+    A rolling upgrade and downgrade keeps the records and their TTLs, and revives no released key.
+
+    In each step, one daemon misses an allocation, a release and a renewal while it is down.
+    """
+    a, b, c = hosts = make_hosts("abc")
+    run(dict.fromkeys(hosts, sources_of(RELEASE_0_5)))
+    had = {f"{host.name}-renewed": host.allocate(f"{host.name}-renewed", durable=True) for host in hosts}
+    steps = [(host, sources) for sources in (None, sources_of(RELEASE_0_5)) for host in hosts]
+    for number, (host, sources) in enumerate(steps, start=1):
+        other = hosts[hosts.index(host) - 1]
+        other.allocate("released", durable=True)
+        host.wait(lambda host=host: "released" in host.replicas(), "done with the replication")
+        assert host.terminate() == 0
+        other.ask("DELETE", "/v1/allocations/released")
+        other.allocate(f"{other.name}-renewed", durable=True, ttl=3600 * number)
+        had[f"vm-{number}"] = other.allocate(f"vm-{number}", durable=True)
+        run({host: sources})
+        host.wait(lambda host=host: host.replicas() == had.keys(), "in agreement with the owners")
+
+    remove(b, a, [b, c])
+
+    assert b.held() | c.held() == had
+    ttls = {item["key"]: item["ttl"] for host in (b, c) for item in host.ask("GET", "/v1/allocations")}
+    assert [ttls[f"{name}-renewed"] for name in "cab"] == [3600 * 4, 3600 * 5, 3600 * 6]
+    assert not any(host.events("next-life") or host.events("wire-version") for host in hosts)
 
 
 def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(

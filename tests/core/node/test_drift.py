@@ -67,12 +67,13 @@ def whole(cluster: Cluster) -> bool:
 
 
 def test_an_idle_cluster_has_a_small_ring(torn: Any) -> None:
-    """After the cooldowns there are at most two runs for each member, and no timer."""
+    """After the cooldowns there are at most two runs for each member, and no timer for transfers."""
     torn.run(QUIET_S)
 
     assert whole(torn)
     assert len(torn.ring("a", V4).runs) <= 6
-    assert all(torn.hosts[name].node._manager.wake_at == math.inf for name in "abc")
+    for manager in (torn.hosts[name].node._manager for name in "abc"):
+        assert all(part.wake_at == math.inf for part in manager._timed if part is not manager.replicator)
 
 
 def test_addresses_in_use_stay(torn: Any) -> None:

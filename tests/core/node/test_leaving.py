@@ -324,7 +324,8 @@ def test_electors_can_leave_one_after_the_other(
     if away:
         it.start("b")
     it.cut = set()
-    it.run(0.5)
+    while it.status("b").members_alive == 1:  # an isolated daemon refuses to leave
+        it.run(0.01)
     it.ask("b", Leave())
     wait(it, "a")
     wait(it, "b")

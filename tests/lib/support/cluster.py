@@ -60,7 +60,7 @@ WAKES_MAX = 500
 """The most timers of a daemon at one moment. With more, a timer is always due."""
 _AFTER_0_3 = (
     "Candidacy.may_stay Candidacy.obeys_absences AdmissionRequest.knows_absences ClusterConfig.absent "
-    "Command.absent NameRequest.query NameReply.keeps_durable NameReply.page"
+    "Command.absent NameRequest.query NameReply.keeps_durable NameReply.page NameReply.agrees"
 )
 OUTDATED = codec.Wire(
     codec.Schema(since={**codec.SCHEMA.since, **dict.fromkeys(_AFTER_0_3.split(), codec.WIRE_VERSION + 1)})

@@ -40,17 +40,18 @@ from weaveipam.core.replication.comparison import Comparison
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.replication.nameless_records import NamelessRecords
 from weaveipam.core.replication.recall import Recall
-from weaveipam.core.replication.replica_set import Replication
+from weaveipam.core.replication.reconciliation import Reconciliation
+from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.pool_choice import _implied_by_ranges, _without_restricted
-from weaveipam.core.requests.stale_records import StaleRecords
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import NameStore
+from weaveipam.core.state.newest_record import apply_newest
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings
 from weaveipam.core.state.service_guard import ServiceGuard
@@ -119,6 +120,9 @@ def defect(  # noqa: PLR0913 - one argument for each field
         tuned=tuned,
     )
 
+
+NO_RECONCILIATION = Mutation(Reconciliation._differences, "dict.fromkeys((*expected, *records))", "()")
+"""Disables the comparison with the electors, which repairs several other defects."""
 
 DEFECTS = (
     defect(
@@ -207,7 +211,7 @@ DEFECTS = (
         "A daemon that has replaced an earlier identity keeps pods waiting for the electors.",
         Mutation(
             Recall.must_wait,
-            "request.durable and is_plain and self._is_pending()",
+            "request.durable and is_plain and self.is_pending()",
             "is_plain and self._is_done and not request.durable",
         ),
         caught_by="local",
@@ -217,7 +221,7 @@ DEFECTS = (
     defect(
         "durable-keys-wait-after-recall",
         "A daemon with a new identity keeps durable requests waiting after it has fetched its records.",
-        Mutation(Recall.must_wait, "self._is_pending()", "self._is_done or self._is_pending()"),
+        Mutation(Recall.must_wait, "self.is_pending()", "self._is_done or self.is_pending()"),
         caught_by="local",
         seed=86,
         faults=("disk-loss",),
@@ -252,7 +256,7 @@ DEFECTS = (
     defect(
         "durable-not-replicated",
         "A durable allocation without a name stays on one disk.",
-        Mutation(NamelessRecords._store, "self._send(NameAction.STORE, ...)", "None"),
+        Mutation(NamelessRecords._store, "self._outbox.begin(NameAction.STORE, record)", "None"),
         caught_by="replicas",
         seed=1,
         faults=("remove",),
@@ -260,9 +264,7 @@ DEFECTS = (
     defect(
         "release-not-replicated",
         "The electors never learn that a durable allocation without a name was released.",
-        Mutation(
-            NamelessRecords.reconcile, "self._send(NameAction.END, replace(record, token=sent))", "None"
-        ),
+        Mutation(NamelessRecords.replicate, "self._outbox.begin(NameAction.END, ...)", "None"),
         caught_by="records",
         seed=1,
         nodes=3,
@@ -280,7 +282,7 @@ DEFECTS = (
     defect(
         "records-not-recalled",
         "A daemon with an empty disk does not adopt the records of its earlier identity.",
-        Mutation(Comparison.apply, "is_durable_record(kept)", "False"),
+        Mutation(Comparison.apply, "self._compare(record, kept)", "[]"),
         caught_by="records",
         seed=1,
         nodes=3,
@@ -298,17 +300,60 @@ DEFECTS = (
     defect(
         "stale-records-stay",
         "A daemon never looks for the records whose end a member has missed.",
-        Mutation(StaleRecords._may_be_released, "record.token < run.token", "False"),
+        NO_RECONCILIATION,
         caught_by="records",
         seed=1,
         nodes=2,
         scenario="records-standby-reboots",
     ),
     defect(
+        "tombstone-lost-with-address",
+        "No tombstone is sent for a released key whose address moves immediately.",
+        Mutation(
+            NamelessRecords.replicate, "ended is not None", "ended and self._local.has_received(*place)"
+        ),
+        NO_RECONCILIATION,
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-released-and-moved",
+    ),
+    defect(
+        "name-of-earlier-identity-stays",
+        "The release of a name that an earlier identity owns succeeds, but has no effect.",
+        Mutation(NameClaims.release, "local.is_earlier(self._holder(place))", "False"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-salvaged-name",
+    ),
+    defect(
+        "disk-beats-newer-ttl",
+        "A restored daemon keeps the TTL on its disk, although the record has a later one.",
+        Mutation(apply_newest, "_state_order(replica) <= _state_order(stored)", "True"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-restored-ttl",
+    ),
+    defect(
+        "disk-beats-newer-name",
+        "A key on a restored disk keeps an address that a sticky name has received since.",
+        Mutation(
+            apply_newest,
+            "_precedes(local, each, replica)",
+            "not replica.name and _precedes(local, each, replica)",
+        ),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-restored-over-name",
+    ),
+    defect(
         "durable-key-not-replicated",
         "A cluster-wide key is reported as durable, although the electors never get its addresses.",
         Mutation(NameClaims.may_make_durable, "not config.by_majority", "True"),
-        Mutation(NameClaims._reconcile, "self._begin(NameAction.STORE, record)", "None"),
+        Mutation(NameClaims._store_if_changed, "self._outbox.begin(NameAction.STORE, record)", "None"),
         caught_by="replicas",
         seed=1,
         faults=("remove",),
@@ -316,7 +361,7 @@ DEFECTS = (
     defect(
         "only-elector-without-standby",
         "In a cluster of two, the names of the only elector stay on its own disk.",
-        Mutation(Replication._choose_standby, "chosen is not None", "False"),
+        Mutation(ReplicaSet.replace_standby, "self._membership.alive()", "()"),
         caught_by="names",
         seed=3,
         nodes=2,
@@ -565,7 +610,7 @@ DEFECTS = (
         "end-of-name-not-stored",
         "Electors only delete the record of a released name, so the one that was away brings it back.",
         Mutation(NameStore.add_tombstones, "self._rules.stores_ends()", "False"),
-        Mutation(StaleRecords._may_be_released, "record.token < run.token", "False"),  # it would repair this
+        NO_RECONCILIATION,
         caught_by="names",
         seed=21,
         nodes=3,

@@ -83,11 +83,40 @@ def test_an_unreplicated_statement_is_lost_only_with_its_own_disk() -> None:
     assert tags(*told(1, ONE), RecordsLost(11, "n2"), healthy(20)) == ["missing/ordinary/replaced"]
 
 
-def test_a_loss_without_redundancy_excuses_everything() -> None:
-    """After a loss, the cluster needs time to replicate again."""
+def test_a_loss_without_redundancy_excuses_only_the_keys_of_the_lost_disks() -> None:
+    """After a loss, the cluster needs time to replicate again. A disk that survives keeps its keys."""
     earlier = RecordsLost(10.5, "n2")
     assert not tags(*REPLICATED, earlier, LOSS, healthy(20))
     assert tags(*REPLICATED, earlier, healthy(10.8, ONE), LOSS, healthy(20))
+    assert tags(*REPLICATED, earlier, RecordsLost(11, "n3"), healthy(20)) == ["missing/ordinary/replaced"]
+
+
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_only_a_snapshot_excuses_a_replicated_release(is_snapshot: bool) -> None:
+    """Two empty disks cannot bring a released key back."""
+    losses = RecordsLost(10.5, "n2", older=is_snapshot), LOSS
+
+    assert bool(tags(*told(1, ()), healthy(10), *losses, healthy(20, ONE))) != is_snapshot
+
+
+def test_a_stale_daemon_excuses_only_its_own_keys_until_the_cluster_is_healthy() -> None:
+    """A restored daemon that serves alone does not silence the checker for other keys, or for later ones."""
+    stale_n1, stale_n2 = (RecordsLost(11, name, older=True, isolated=True) for name in ("n1", "n2"))
+
+    assert not tags(*REPLICATED, stale_n1, *told(12, TWO), healthy(20))
+    assert tags(*REPLICATED, stale_n2, *told(12, TWO)) == ["changed/ordinary/rolled-back"]
+    assert tags(stale_n1, healthy(20), *told(21, ONE), *told(22, TWO)) == ["changed/ordinary/rolled-back"]
+
+
+@pytest.mark.parametrize("is_replicated", [False, True])
+def test_a_replicated_ttl_survives_one_loss(is_replicated: bool) -> None:
+    """A change of the TTL can be lost while the addresses must stay, but only until it is replicated."""
+    renewal = RecordRequested(11, "vm", "ordinary", "n1", True, 60), RecordResult(11, "vm", ONE, ttl_s=60)
+    audit = Replicated(20, 15 if is_replicated else 10, (Holding("n1", "vm", ONE, 60),))
+
+    found = tags(*REPLICATED, *renewal, audit, RecordsLost(21, "n1"), healthy(30, ONE))
+
+    assert found == ["outdated/ordinary/replaced"] * is_replicated
 
 
 @pytest.mark.parametrize("electors", [1, 3])

@@ -3,8 +3,8 @@ Determines which allocations this daemon inherits when members are removed, and 
 
 Two kinds of allocation must survive the loss of their node: durable allocations, and *sticky names*, which
 reserve addresses for the next container with the same name. A sticky name is *idle* while no container uses
-it. The electors (voting members) store a replica of each, called a *record*, under the allocation's last
-address (`record_place`).
+it. The electors store a record of each, under the first address of the allocation's last range
+(`record_place`).
 
 A decision that removes a member preserves these allocations. It lists them in `ClusterConfig.still_kept`, and
 assigns their addresses to a remaining member, the *heir*. When `Acceptor` applies the decision, it uses this
@@ -30,8 +30,8 @@ from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same
-from weaveipam.core.state.replicas import as_inherited, is_durable_record, record_place
+from weaveipam.core.state.newest_record import Newest, apply_newest, is_same
+from weaveipam.core.state.replicas import as_inherited, record_place
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
 from weaveipam.core.transfer.grant_contents import adopt_allocation
@@ -60,7 +60,7 @@ def inherited_allocations(
     """
     Returns the allocations in `kept` that this daemon inherits, keyed by their index in that sequence.
 
-    An allocation is inherited if its last address is in `gained`, the result of `gained_ranges`. The
+    An allocation is inherited if its `record_place` is in `gained`, the result of `gained_ranges`. The
     exception is an allocation that this daemon was itself transferring to the removed member together with
     its key, because `Donor` restores it from the unacknowledged grant.
     """
@@ -95,12 +95,7 @@ def keep_newest(
 
     A daemon that takes a new identity keeps the allocations on its disk. When its earlier identity is
     removed, it can inherit the electors' records of that identity, and such a record can have the same key or
-    address as a different allocation on the disk:
-
-    - If the disk has a newer durable allocation, the record is discarded.
-    - If the record is newer than all conflicting allocations, they are deleted. As an exception, an idle
-      sticky name replaces only durable allocations.
-    - Otherwise nothing is deleted, and `inherit` later handles the conflict.
+    address as an allocation on the disk. `apply_newest` decides between them.
 
     Args:
         local: The state of this daemon, after the decision.
@@ -112,7 +107,8 @@ def keep_newest(
         now: Seconds on the monotonic clock.
 
     Returns:
-        The entries of `inherited` to adopt, and the steps that delete the outdated local allocations.
+        The entries of `inherited` to adopt, and the steps that update or delete the outdated local
+        allocations.
     """
     if not from_disk:
         return inherited, []
@@ -130,18 +126,11 @@ def keep_newest(
     adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
     for index, record in inherited.items():
-        if local.is_earlier(_former_holder(record, owners, removed)) and not _is_stored(local, record):
-            # `others` are the conflicting local allocations that are newer, or that are not comparable.
-            older, others = conflicting_allocations(local, record, is_comparable)
-            if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
-                # The record is stale: its allocation was released, but the electors missed the release.
-                # Schedule an update of the electors instead of adopting the record.
-                local.allocations.queue_for_replication(record_place(record))
-                continue
-            # A container whose allocation is on the disk may still be running. Its allocation therefore
-            # yields to a durable record, such as a machine's, but not to an idle sticky name.
-            if not others and (is_durable_record(record) or all(map(is_durable_record, older))):
-                steps += drop_outdated(local, older, now, record_place(record))
+        if local.is_earlier(_former_holder(record, owners, removed)) or _is_stored(local, record):
+            newest, changes = apply_newest(local, record, is_comparable, now)
+            steps += changes
+            if newest is Newest.DISK:
+                continue  # the reconciliation of the gained addresses ends the record
         adopted[index] = record
     return adopted, steps
 

@@ -154,7 +154,7 @@ def _without_overlaps(allocations: Iterable[Allocation]) -> list[Allocation]:
 
 def _place_order(allocation: Allocation) -> tuple[str, int, int]:
     """
-    Returns a sort key for the address under which an allocation's record is filed: its last address.
+    Returns a sort key for the address under which an allocation's record is filed.
 
     The order is that of `record_place`, but this key is several times faster to compute.
     """

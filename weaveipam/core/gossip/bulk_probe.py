@@ -7,7 +7,8 @@ most of a cluster, the survivors would need minutes.
 
 A bulk probe counts unanswered pings instead of seconds, so a stall of this daemon does not shorten the time
 that a member has to respond. A ping counts only if other members respond in the same round, because otherwise
-this daemon may be the one that is isolated.
+this daemon may be the one that is isolated. It also counts if no other member is left, as for a sole
+survivor.
 """
 
 from __future__ import annotations

@@ -603,6 +603,17 @@ class Allocation(NamedTuple):
 
     COMPAT(0.1.0, stored): 0 means unknown, because early builds of that release did not record the time.
     """
+    changed: int = 0
+    """
+    When the TTL or the labels of a durable allocation last changed, as Unix time, or 0 if they never have.
+
+    Every change raises it, whatever the clock says. COMPAT(0.5.0, running): that release drops this field.
+    """
+
+    @property
+    def version(self) -> tuple[int, int, bool]:
+        """A sort key by which the later of two states of a key's or name's addresses is greater."""
+        return self.since, self.changed, self.durable
 
     @property
     def ranges(self) -> tuple[tuple[RingId, Range], ...]:

@@ -1,20 +1,15 @@
 """
-Reconciles a possibly outdated disk with the replicas that the electors store.
+Corrects a possibly outdated disk with the records that `recall` has read from a quorum.
 
 Suppose that a node is restored from last week's snapshot. Its disk still lists allocations that have since
-been released, and lacks newer ones. The daemon takes a new identity, and `recall.py` fetches the electors'
-replicas (*records*) of its durable allocations. This module then corrects the disk.
+been released, lacks newer ones, and has outdated TTLs. The rules are:
 
-A missing record proves a release only if the record once existed. So an owner stores a *receipt* with each
-allocation once the record is replicated. An allocation is *unverified* while its receipt was made by an
-earlier identity. The rules are:
-
-- An unverified allocation that no longer has a record was released, so it is deleted.
-- If a record of this node is missing from the disk, its allocation is stored, so that the key keeps its
-  addresses. The allocation is *foreign* for now, which means that another identity owns the addresses. If
-  another member has inherited them, `transfer.reclaim` gets them back.
-- A cluster-wide key is not stored in this way, because clients get it from the member that owns its name.
+- An allocation with an unverified receipt that no longer has a record was released, so it is deleted.
 - If a record and an allocation have the same key or address, the newer one wins (see `state.newest_record`).
+- If a record of this node is missing from the disk, its allocation is stored, so that the key keeps its
+  addresses. The allocation is foreign for now. If another member has inherited the addresses,
+  `transfer.reclaim` gets them back.
+- A name is not stored in this way, because clients get it from the member that owns its name address.
 """
 
 from __future__ import annotations
@@ -28,7 +23,7 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.replication.replica_set import SELF_QUORUM_ELECTORS_MAX
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, is_present
-from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same
+from weaveipam.core.state.newest_record import Newest, apply_newest, drop_outdated, is_same
 from weaveipam.core.state.replicas import (
     as_inherited,
     inherited_from,
@@ -67,12 +62,11 @@ class Comparison:
             )
         ]
         steps = drop_outdated(self._local, outdated, self._now)
-        durable = [(record, record.kept) for record in records or () if record.kept is not None]
+        replicas = [(record, record.kept) for record in records or () if record.kept is not None]
         name = self._local.me.name
         # Handle this node's own records first, and older allocations before newer ones.
-        for record, kept in sorted(durable, key=lambda pair: (pair[0].origin != name, pair[1].since)):
-            if is_durable_record(kept):
-                steps += self._compare(record, kept)
+        for record, kept in sorted(replicas, key=lambda pair: (pair[0].origin != name, pair[1].since)):
+            steps += self._compare(record, kept)
         return steps
 
     def _survives(self, allocation: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:
@@ -130,31 +124,31 @@ class Comparison:
         is_earlier = local.is_earlier(holder)
         if not is_earlier and not (record.origin == me.name and holder != me):
             return []
-        on_disk = local.allocations.at(record.ring, record.address.start)
-        if on_disk is not None and is_same(on_disk, replica):
-            local.allocations.receipts.set(
-                on_disk, local.allocations.receipts.of(on_disk) or self._unconfirmed_receipt
-            )
-            return []
-        if local.names.has_tombstone(record):
-            return self._end_record(record) if is_earlier else []
-        if not replica.name:
-            replica = replica._replace(key=self._key_for(replica, record.origin, is_earlier=is_earlier))
-        older, others = conflicting_allocations(local, replica, local.foreign.includes)
-        # A conflicting local allocation takes precedence. The record itself is deleted only if that
-        # allocation is newer and durable.
-        if others:
-            has_newer = any(
-                is_durable_record(allocation) and local.foreign.includes(allocation) for allocation in others
-            )
-            is_outdated = is_earlier and has_newer and not replica.name
-            return self._end_record(record) if is_outdated else []
-        steps = drop_outdated(local, older, self._now, record.place)
-        if replica.name or any(local.rings.owns(ring, addresses) for ring, addresses in replica.ranges):
+        if not is_same(local.allocations.at(record.ring, record.address.start), replica):
+            if local.names.has_tombstone(record):
+                return self._end_record(record) if is_earlier else []
+            if not replica.name:
+                replica = replica._replace(key=self._key_for(replica, record.origin, is_earlier=is_earlier))
+        newest, steps = apply_newest(local, replica, local.foreign.includes, self._now)
+        if newest is Newest.BOTH:
+            self._ensure_receipt(record)
+        if newest is Newest.DISK and is_earlier and not replica.name:
+            return self._end_record(record)
+        is_owned = any(local.rings.owns(ring, addresses) for ring, addresses in replica.ranges)
+        if newest is not Newest.RECORD or replica.name or is_owned:
             return steps
         local.receive_allocation(adopted := as_inherited(replica, record.origin or me.name))
         local.allocations.receipts.set(adopted, self._unconfirmed_receipt)
         return [*steps, Persist((Leased(adopted),), (), Durability.HOST)]
+
+    def _ensure_receipt(self, record: NameRecord) -> None:
+        """Notes that the durable allocation at a record's place has that record."""
+        allocations = self._local.allocations
+        allocation = allocations.at(record.ring, record.address.start)
+        if allocation is not None and is_durable_record(allocation):
+            allocations.receipts.set(
+                allocation, allocations.receipts.of(allocation) or self._unconfirmed_receipt
+            )
 
     def _key_for(self, replica: Allocation, origin: str, *, is_earlier: bool) -> str:
         """

@@ -172,12 +172,22 @@ class AllocationManager:
         if renewed == old and boot == stored_boot:
             allocations.expirations.renew(old, now)
             return old, None
+        if old.durable and renewed != as_claimed(old):
+            unix_now = int(now + (self._local.clock_offset_s or 0))
+            renewed = renewed._replace(changed=max(old.changed + 1, unix_now))
+        return renewed, self.update(old, renewed, now, boot)
+
+    def update(self, old: Allocation, new: Allocation, now: float, boot: str = "") -> Persist:
+        """Replaces an allocation with a later state of the same key and addresses, and restarts its `ttl`."""
+        local, allocations = self._local, self._local.allocations
         receipt = allocations.receipts.of(old)
         allocations.remove(old)
-        allocations.add(renewed, boot)
-        allocations.receipts.set(renewed, receipt)
+        allocations.add(new, boot)
+        allocations.receipts.set(new, receipt and receipt._replace(incarnation=local.me.incarnation))
         allocations.expirations.begin(now)
-        return renewed, Persist((Leased(renewed, boot),), (), _durability(renewed))
+        if local.foreign.includes(old):
+            local.foreign.add(new)
+        return Persist((allocations.record_of(new),), (), _durability(new))
 
     def find_from_earlier_boots(
         self, network: str | None, prefix: str, boot: str

@@ -64,13 +64,13 @@ def names_in_use(lists: Sequence[NameList], rules: Rules = RULES) -> tuple[NameR
     return merged.all()
 
 
-def record_version(record: NameRecord) -> tuple[object, ...]:
+def record_version(record: NameRecord) -> tuple[Token, tuple[int, ...]]:
     """
     Returns a sort key by which the newer of two records of one place is greater.
 
-    A name can be stored twice with the same token, first without its addresses and then with them.
+    The token stays the same when a name gets its addresses, and when an allocation's other fields change.
     """
-    return record.token, record.kept is not None
+    return record.token, () if record.kept is None else record.kept.version
 
 
 def fingerprint(record: NameRecord) -> int:

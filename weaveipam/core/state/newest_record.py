@@ -1,16 +1,18 @@
 """
-Resolves disagreements between the local disk and the electors about a durable allocation.
+Decides whether the local disk or the electors' record is newer, when the disk may be outdated.
 
 A daemon takes a new identity when its disk was restored from a snapshot, for example. The disk may then be
-older than the *records* (replicated allocations) that the daemon sent to the electors under its earlier
-identity. The more recent event wins, whether it is an allocation or a release. `docs/design/safety.md`
-explains why this is safe.
+older than the records that the daemon sent to the electors under its earlier identity. The daemon gets those
+records when it fetches them (`replication.recall`), and with the decision that removes the earlier identity
+(`decisions.inheritance`). Either can come first, so both call `apply_newest`. `docs/design/safety.md`
+explains why its rules are safe.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple
+from enum import Enum, auto
 
 from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.name_pools import describe_address_ranges
@@ -19,50 +21,93 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.replicas import is_durable_record, record_place, renamed_key
+from weaveipam.core.state.replicas import (
+    as_inherited,
+    inherited_from,
+    is_durable_record,
+    record_place,
+    renamed_key,
+)
 
 
-class ConflictingAllocations(NamedTuple):
-    """The local allocations that share a key or an address with an elector's record."""
+class Newest(Enum):
+    """The result of `apply_newest`."""
 
-    older: list[Allocation]
-    """The allocations that the record supersedes."""
-    others: list[Allocation]
-    """The allocations that are newer than the record, or that the current identity has made."""
+    BOTH = auto()
+    """The disk has the record's allocation, now in the later of the two versions."""
+    RECORD = auto()
+    """Nothing on the disk conflicts with the record any more, so its allocation can be adopted."""
+    DISK = auto()
+    """The disk has a later durable allocation with the same key or address, so the record is stale."""
+    NEITHER = auto()
+    """Another allocation has the key or address and keeps it, but does not prove that the record is stale."""
 
 
-def conflicting_allocations(
-    local: LocalState, replica: Allocation, is_from_disk: Callable[[Allocation], bool]
-) -> ConflictingAllocations:
+def apply_newest(
+    local: LocalState, replica: Allocation, is_from_disk: Callable[[Allocation], bool], now: float
+) -> tuple[Newest, list[Step]]:
     """
-    Finds the local allocations that conflict with `replica`, which an earlier identity sent to the electors.
+    Compares a record with the disk, and updates or deletes the local allocations that are older.
 
-    `is_from_disk` returns whether a local allocation dates from an earlier identity too. Only such an
-    allocation can be older than the record, and both timestamps then come from the same host's clock.
-
-    Timestamps are whole seconds, so they can be equal. It is unlikely that the disk snapshot was taken within
-    that very second, so a durable allocation on disk wins a tie, unless its receipt is unverified (see
-    `receipts`).
+    Args:
+        local: The state of this daemon.
+        replica: The allocation in a record of an earlier identity, of any kind.
+        is_from_disk: Returns whether a local allocation dates from an earlier identity too. Only such an
+            allocation can be older than the record, and the clock of one host has then dated both.
+        now: Seconds on the monotonic clock.
     """
-    conflicting = {
-        allocation.key: allocation
-        for ring, part in replica.ranges
-        for allocation in local.allocations.within(ring, part)
-    }
-    if (same_key := local.allocations.get(replica.network, replica.key)) is not None:
-        conflicting[same_key.key] = same_key
-    conflicts = ConflictingAllocations([], [])
-    for allocation in conflicting.values():
-        wins_tie = is_durable_record(allocation) and not local.allocations.receipts.is_unverified(allocation)
-        is_older = is_from_disk(allocation) and (allocation.since, wins_tie) <= (replica.since, False)
-        (conflicts.older if is_older else conflicts.others).append(allocation)
-    return conflicts
+    ring, address = place = record_place(replica)
+    stored = local.allocations.at(ring, address.start)
+    if stored is not None and is_same(stored, replica):
+        if not is_durable_record(replica) or _state_order(replica) <= _state_order(stored):
+            return Newest.BOTH, []
+        later, origin = replica._replace(key=stored.key), inherited_from(stored)
+        update = AllocationManager(local).update(
+            stored, as_inherited(later, origin) if origin else later, now
+        )
+        return Newest.BOTH, [update]
+    conflicting = _conflicting(local, replica)
+    kept = [each for each in conflicting if not (is_from_disk(each) and _precedes(local, each, replica))]
+    if not kept:
+        return Newest.RECORD, drop_outdated(local, conflicting, now, place)
+    is_stale = any(is_from_disk(each) and is_durable_record(each) for each in kept)
+    return Newest.DISK if is_stale else Newest.NEITHER, []
+
+
+def _state_order(allocation: Allocation) -> tuple[tuple[int, ...], float]:
+    """
+    Returns a sort key for two states of one allocation.
+
+    COMPAT(0.5.0, stored): that release did not date changes. The longer TTL then wins, because an allocation
+    may expire late, but never early.
+    """
+    return allocation.version, allocation.ttl_s or math.inf
+
+
+def _conflicting(local: LocalState, replica: Allocation) -> list[Allocation]:
+    """Returns the local allocations that share the key or an address with a record."""
+    overlapping = (each for ring, part in replica.ranges for each in local.allocations.within(ring, part))
+    same_key = local.allocations.get(replica.network, replica.key)
+    return list({each.key: each for each in (*overlapping, same_key) if each is not None}.values())
+
+
+def _precedes(local: LocalState, allocation: Allocation, replica: Allocation) -> bool:
+    """
+    Returns whether an allocation on the disk began before the different one in a record.
+
+    Timestamps are whole seconds, so they can be equal. It is unlikely that the snapshot was taken within that
+    very second, so a durable allocation on the disk wins a tie, unless its receipt is unverified.
+    """
+    wins_tie = is_durable_record(allocation) and not local.allocations.receipts.is_unverified(allocation)
+    return (allocation.since, wins_tie) <= (replica.since, False)
 
 
 def is_same(allocation: Allocation | None, replica: Allocation | None) -> bool:
     """Returns whether `replica` is a copy of `allocation`, even if a transfer has renamed either key."""
     if allocation is None or replica is None or replica.ranges != allocation.ranges:
         return False
+    if replica.name:
+        return True  # the ranges include the name address
     shorter, longer = sorted((allocation.key, replica.key), key=len)
     return shorter == longer or longer.startswith(renamed_key(shorter, ""))
 

@@ -108,6 +108,64 @@ def test_a_snapshot_loses_to_newer_records_and_to_releases(three: Cluster) -> No
     assert held(three, "abc") == had
 
 
+@pytest.mark.parametrize("is_removed_first", [False, True])
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (Allocate("vm", durable=True, ttl_s=20), Allocate("vm", durable=True, ttl_s=86_400)),
+        (Allocate("vm", durable=True), Allocate("vm", durable=True, ttl_s=3600)),
+        (Allocate("vm"), Allocate("vm", durable=True)),
+    ],
+    ids=["longer", "shorter", "durable"],
+)
+def test_a_snapshot_loses_to_the_later_state_of_its_allocation(
+    three: Cluster, before: Allocate, after: Allocate, *, is_removed_first: bool
+) -> None:
+    """The record's fields win, whether the daemon fetches the record or gets it with the removal."""
+    three.allocate("c", "", before)
+    three.run(2)
+    snapshot = dict(three.hosts["c"].disk)
+    latest = three.allocate("c", "", after)
+    three.run(2)
+    if is_removed_first:
+        three.lose(NameRequest, of="c")
+    restore(three, "c", snapshot)
+    remove(three, "c", "a")
+    three.lose()
+    three.run(30)
+
+    assert three.answer("c", GetAllocations()).allocations == (latest,)
+
+
+def test_an_unreplicated_ttl_wins_against_its_record(three: Cluster) -> None:
+    """A daemon that takes a new identity with an intact disk keeps a TTL that the electors have missed."""
+    three.allocate("c", "", Allocate("vm", durable=True, ttl_s=86_400))
+    three.run(2)
+    three.lose(NameRequest)
+    latest = three.allocate("c", "", Allocate("vm", durable=True, ttl_s=3600))
+    restore(three, "c", three.hosts["c"].disk)
+    three.lose()
+    remove(three, "c", "a")
+
+    assert three.answer("c", GetAllocations()).allocations == (latest,)
+
+
+def test_a_name_on_a_lost_disk_can_be_released_before_the_removal(three: Cluster) -> None:
+    """The new identity ends the record of a sticky name that it does not list, and keeps the other name."""
+    for name in ("released", "kept"):
+        three.allocate("c", "", Allocate("pod", sticky=True, name=name))
+        free(three, "c", "pod")
+    three.run(2)
+    three.lose_disk("c")
+    three.start("c")
+    three.run(5)
+
+    free(three, "c", "name/released")
+    remove(three, "c", "a")
+
+    assert [*held(three, "abc")] == ["name/kept"]
+
+
 def test_an_allocation_that_never_reached_the_electors_is_not_taken_for_released(three: Cluster) -> None:
     """An allocation that never reached the electors is kept, because it has no record but also no receipt."""
     three.lose(NameRequest)

@@ -158,7 +158,7 @@ class Plugin:
             pod_warnings: Writes warning events for pods that got unexpected addresses. None outside
                 Kubernetes.
             last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
-            on_add: Called at the start of each ADD, with the container ID and its network namespace.
+            on_add: Called at the start of each ADD, with its allocation key and its network namespace.
             nad_status: Explains why a secondary interface gets no address. None outside Kubernetes.
         """
         self._ask = ask
@@ -182,8 +182,6 @@ class Plugin:
         Raises:
             Exception: only if `ask` raises it.
         """
-        if self._on_add is not None and call.environ.get("CNI_COMMAND") == "ADD":
-            self._on_add(call.environ.get("CNI_CONTAINERID", ""), call.environ.get("CNI_NETNS", ""))
         try:
             environment = parse_environment(call.environ)
             return CniReply(0, await self._dispatch(environment, call))
@@ -218,6 +216,9 @@ class Plugin:
     async def _add(self, environment: Environment, call: Call) -> bytes:
         """Allocates the addresses of an attachment, and returns the CNI result."""
         configured = read_request(apply_defaults(call), environment.args.ips)
+        if self._on_add is not None:
+            key = configured.network.key(environment.container_id, environment.ifname)
+            self._on_add(key, call.environ["CNI_NETNS"])
         configured = for_interface(configured, environment.ifname)
         configured = configured._replace(address_space=await self._choose_address_space(configured.ipam))
         # The file is read before the allocation, so that an unreadable file leaks no addresses.

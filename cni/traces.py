@@ -1,167 +1,149 @@
 """
-Reads the traces that containers leave on their host, from which `cni.vanished_pods` detects leaks.
+Reads the traces that containers leave on their host. `cni.sandboxes` draws the conclusions.
 
-An attachment (one interface of a container in a CNI network) leaves two traces: its network namespace, at the
-path that the runtime passes to ADD, and the file in which the runtime's CNI library caches the result.
+A container leaves two traces: its network namespace, at the path that the runtime passes to ADD, and the
+files in which the runtime's CNI library caches the results. No container outlives the boot of its host.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
-
-from cni.keys import attachment_key
 
 RESULTS = Path("/var/lib/cni/results")
 """The directory in which libcni caches results by default (`CacheDir` in libcni/api.go)."""
 CACHED_BYTES_MAX = 1 << 20
 """The maximum size of a cached result. A larger file is assumed to be something else."""
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+"""A random ID that changes with each boot (see random(4))."""
 
 
 class AttachmentId(NamedTuple):
-    """The components of an attachment's allocation key, `cni/NETWORK/CONTAINER/INTERFACE`."""
+    """The components of the allocation key of a container's interface, `cni/NETWORK/CONTAINER/INTERFACE`."""
 
     network: str
     container_id: str
     ifname: str
-
-    @property
-    def result(self) -> str:
-        """The name of the file that contains the attachment's cached result."""
-        return "-".join(self)
 
 
 def attachment_of(key: str) -> AttachmentId | None:
     """
     Splits an allocation key into its components. Returns None if it is not the key of an attachment.
 
-    >>> attachment_of("cni/pods/c1/eth0").result
-    'pods-c1-eth0'
+    >>> attachment_of("cni/pods/c1/eth0").container_id
+    'c1'
     """
     first, *parts = key.split("/")
     return AttachmentId(*parts) if first == "cni" and len(parts) == len(AttachmentId._fields) else None
 
 
-class CachedResult(NamedTuple):
-    """The content of a cached result."""
+class Boot(NamedTuple):
+    """Identifies the current boot of a host."""
 
-    key: str
-    container_id: str
-    netns: str
-    """The path of the network namespace. Empty if neither libcni nor a plugin has stored it."""
+    id: str
+    """The boot ID that this process sees, or "" if the kernel provides none."""
+    marks: Mapping[str, str]
+    """Values that last as long as the boot, by their source. Only those of the same source are comparable."""
 
 
-class Evidence(NamedTuple):
-    """The result of one scan of the host's files."""
-
-    result_names: frozenset[str]
+def read_boot(socket_dir: Path, boot_id: Path = BOOT_ID) -> Boot:
     """
-    The file names of all cached results.
+    Identifies the current boot. `socket_dir` is the directory of the CNI socket, which is usually in /run.
 
-    If the set is empty, the directory is empty or unreadable, and the absence of a result proves nothing.
+    A host that is itself a container has its own boot ID, which is mounted over the kernel's. A process with
+    a private /proc, as in our systemd unit or in a pod, sees the kernel's ID instead, and that ID survives
+    the container's reboot. But each boot also creates a new tmpfs for /run, which has a random file system ID
+    since Linux 5.13.
     """
-    new_results: Mapping[str, CachedResult]
-    """The cached results that were not known before this scan, by file name."""
-    namespaces: Mapping[str, bool]
-    """Whether each network namespace exists, by path. A namespace is omitted if that cannot be determined."""
-    unknown_namespaces: frozenset[str] = frozenset()
+    current, marks = "", {}
+    with suppress(OSError, ValueError):
+        current = boot_id.read_text().strip()
+        is_mounted_over = boot_id.stat().st_dev != boot_id.parent.stat().st_dev
+        marks["container" if is_mounted_over else "kernel"] = current
+    with suppress(OSError):
+        marks[str(socket_dir)] = str(os.statvfs(socket_dir).f_fsid or "")
+    return Boot(current, {source: value for source, value in marks.items() if value})
+
+
+class Sighting(NamedTuple):
+    """What this process sees at the path of a network namespace."""
+
+    directory: str = ""
+    """Identifies the directory that was searched, by device and inode. Empty if it cannot be searched."""
+    created_at: float | None = None
+    """The Unix time of the namespace's file, or None if there is no such file."""
+    is_mounted: bool = False
     """
-    The other network namespaces in the same directories, which belong to containers without a cached result.
+    Whether the file is a namespace, rather than the plain file on which one was mounted.
+
+    A daemon in a container sees only the plain files of the namespaces that were created after its start.
     """
 
 
-def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str]:
-    """
-    Returns the keys of attachments that have no cached result, although others in the same network do.
-
-    A network without any cached result is skipped, because it may belong to a runtime that caches elsewhere.
-
-    >>> keys_without_result(["cni/net/c1/eth0", "cni/net/c2/eth0", "cni/x/c3/eth0", "vm"], ["net-c1-eth0"])
-    ['cni/net/c2/eth0']
-    """
-    attachments = {key: attachment for key in keys if (attachment := attachment_of(key)) is not None}
-    cached = {key for key, attachment in attachments.items() if attachment.result in names}
-    networks = {attachments[key].network for key in cached}
-    return [
-        key for key, attachment in attachments.items() if key not in cached and attachment.network in networks
-    ]
-
-
-def scan_host(results: Path, known_names: Collection[str], paths: Iterable[str]) -> Evidence:
-    """
-    Scans the host for cached results and network namespaces.
-
-    Args:
-        results: The directory of cached results.
-        known_names: The file names of results that do not have to be read again.
-        paths: The network namespaces to check, in addition to those in new results.
-    """
-    names = _list_names(results)
-    new_results = {
-        name: cached
-        for name in sorted(names.difference(known_names))
-        if (cached := _read_cached(results / name))
-    }
-    netns_paths = {*paths, *(result.netns for result in new_results.values())}
-    namespaces = {path: exists for path in sorted(netns_paths) if (exists := _exists(path)) is not None}
-    return Evidence(names, new_results, namespaces, _other_namespaces(netns_paths))
-
-
-def _other_namespaces(paths: Iterable[str]) -> frozenset[str]:
-    """Returns the files that are in the same directories as `paths`, but are not among them."""
-    visible = {
-        _visible_path(path) for path in paths if path.startswith("/") and not path.startswith("/proc/")
-    }
-    directories = {Path(file).parent for file in visible}
-    return (
-        frozenset(f"{directory}/{name}" for directory in directories for name in _list_names(directory))
-        - visible
-    )
-
-
-def _visible_path(path: str) -> str:
-    """
-    Returns the path at which this process sees a file of the host.
-
-    Runtimes also refer to /run as /var/run, but in a container, /var/run is not necessarily a symlink.
-    """
-    directory, name = os.path.split(path)
-    real_directory = os.path.realpath(directory)
-    if real_directory.startswith("/var/run/") and not Path(real_directory).is_dir():
-        real_directory = real_directory.removeprefix("/var")
-    return f"{real_directory}/{name}"
-
-
-def _list_names(directory: Path) -> frozenset[str]:
-    """Returns the file names in a directory, or an empty set if it cannot be read."""
+def look_at(netns: str) -> Sighting:
+    """Looks for the network namespace that a runtime calls `netns`."""
+    if not netns.startswith("/"):
+        return Sighting()
+    path = Path(netns)
+    # Runtimes also refer to /run as /var/run, but in a container, /var/run is not necessarily a symlink.
+    if netns.startswith("/var/run/") and not os.path.isdir(path.parent):  # noqa: PTH112  # never raises
+        path = Path(netns.removeprefix("/var"))
+    is_of_process = netns.startswith("/proc/")
+    # In a private PID namespace, the same number can belong to one of the daemon's own processes.
+    with suppress(OSError):
+        if is_of_process and path.samefile("/proc/self/ns/net"):
+            return Sighting()
     try:
-        return frozenset(os.listdir(directory))  # noqa: PTH208  # only the names are needed
-    except OSError:
-        return frozenset()
+        # A process's directory disappears when the process exits.
+        parent = (Path("/proc") if is_of_process else path.parent).stat()
+        directory = f"{parent.st_dev}:{parent.st_ino}"
+        with suppress(FileNotFoundError):
+            file = path.lstat()
+            return Sighting(directory, file.st_mtime, is_of_process or file.st_dev != parent.st_dev)
+    except (OSError, ValueError):
+        return Sighting()
+    return Sighting(directory)
 
 
-def _exists(path: str) -> bool | None:
-    """Returns whether a network namespace exists, or None if that cannot be determined."""
-    # A missing file is evidence only if its directory has other entries. For a path in /proc, /proc itself is
-    # checked instead, because a process's directory disappears when it exits.
-    visible = Path(path if path.startswith("/proc/") else _visible_path(path))
-    if not path.startswith("/") or not _list_names(
-        Path("/proc") if path.startswith("/proc/") else visible.parent
-    ):
-        return None
-    try:
-        visible.lstat()
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    except OSError:
-        return None
-    return True
+class ResultCache(NamedTuple):
+    """The results that the runtime has cached."""
+
+    namespaces: Mapping[str, str]
+    """
+    The path of each container's network namespace by container ID, or "" if no result contains it.
+
+    Results of any network count, because Multus caches elsewhere and an imported container has only the
+    result of its old network.
+    """
+    keys: frozenset[str]
+    """The allocation keys of the attachments that have results."""
+
+    def has_network(self, network: str) -> bool:
+        """Returns whether any attachment to a CNI network has a result."""
+        return any(key.startswith(f"cni/{network}/") for key in self.keys)
+
+    def lacks(self, container_id: str) -> bool:
+        """Returns whether a container has no result although others do, so the runtime uses this cache."""
+        return bool(self.namespaces) and container_id not in self.namespaces
 
 
-def _read_cached(path: Path) -> CachedResult | None:
+def read_results(directory: Path) -> ResultCache:
+    """Reads all cached results. An unreadable directory has none."""
+    namespaces: dict[str, str] = {}
+    keys = set()
+    with suppress(OSError):
+        for document in filter(None, map(_read_result, sorted(directory.iterdir()))):
+            container_id = str(document["containerId"])
+            namespaces[container_id] = namespaces.get(container_id) or _netns_of(document)
+            keys.add(f"cni/{document.get('networkName')}/{container_id}/{document.get('ifName')}")
+    return ResultCache(namespaces, frozenset(filter(attachment_of, keys)))
+
+
+def _read_result(path: Path) -> Mapping[str, Any] | None:
     """Reads a cached result. Returns None if the file has another format, or is still being written."""
     try:
         # Reading a pipe could block forever.
@@ -172,14 +154,7 @@ def _read_cached(path: Path) -> CachedResult | None:
         return None
     if not isinstance(document, dict) or document.get("kind") != "cniCacheV1":
         return None
-    network, container_id, ifname = (document.get(key) for key in ("networkName", "containerId", "ifName"))
-    if path.name != f"{network}-{container_id}-{ifname}":
-        return None
-    try:
-        key = attachment_key(str(network), str(container_id), str(ifname))
-    except ValueError:
-        return None
-    return CachedResult(key, str(container_id), _netns_of(document))
+    return document if "containerId" in document else None
 
 
 def _netns_of(document: Mapping[str, Any]) -> str:

@@ -18,6 +18,7 @@ import uvloop
 from cni.framing import Call
 from cni.install import program_path
 from cni.plugin import Plugin
+from cni.sandboxes import Sandboxes
 from cni.server import CallLimits, CniServer
 from cni.spool import Spool
 from ring.address import Family, Range
@@ -178,6 +179,12 @@ def allocator() -> Allocator:
 def plugin(allocator: Allocator) -> Plugin:
     """A plugin that asks the allocator."""
     return Plugin(allocator.ask)
+
+
+@pytest.fixture
+def sandboxes(tmp_path: Path) -> Sandboxes:
+    """The sandboxes of a host without containers."""
+    return Sandboxes(tmp_path, tmp_path / "cni.sock", tmp_path / "results")
 
 
 def configuration(version: str = "1.0.0", ipam: Any = None, **more: Any) -> bytes:

@@ -12,6 +12,7 @@ import pytest
 
 from cni.framing import Call
 from cni.pods import create_plugin
+from cni.sandboxes import Sandboxes
 from ring.address import Range
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
@@ -24,7 +25,11 @@ pytestmark = pytest.mark.slow
 
 
 async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
-    own_api_server: ApiServer, allocator: Any, conf: Callable[..., bytes], env: Callable[..., dict[str, str]]
+    own_api_server: ApiServer,
+    allocator: Any,
+    conf: Callable[..., bytes],
+    env: Callable[..., dict[str, str]],
+    sandboxes: Sandboxes,
 ) -> None:
     """
     A pod that got the wrong pool while the API server was down gets an event when the server is back.
@@ -49,7 +54,7 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
             await client.create(PODS, new, "default")
         directory = PodCache(client, "node-1", lambda _: None, 0.2)
         eager, waiting = (
-            create_plugin(stack, ask, lambda _: None, 3600, directory, waits_for_api=waits)
+            create_plugin(stack, ask, lambda _: None, sandboxes, 3600, directory, waits_for_api=waits)
             for waits in (False, True)
         )
         own_api_server.stop()
@@ -68,7 +73,11 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
 
 
 async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
-    api_server: ApiServer, allocator: Any, conf: Callable[..., bytes], env: Callable[..., dict[str, str]]
+    api_server: ApiServer,
+    allocator: Any,
+    conf: Callable[..., bytes],
+    env: Callable[..., dict[str, str]],
+    sandboxes: Sandboxes,
 ) -> None:
     """A pod whose sticky name has lost its address starts, and gets an event that names both addresses."""
     spec = {"nodeName": "node-1", "containers": [{"name": "main", "image": "none"}]}
@@ -86,7 +95,7 @@ async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, AsyncExitStack() as stack:
         await client.create(PODS, {"metadata": {"name": "db-0"}, "spec": spec}, "default")
         directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
-        plugin = create_plugin(stack, ask, lambda _: None, 3600, directory, waits_for_api=True)
+        plugin = create_plugin(stack, ask, lambda _: None, sandboxes, 3600, directory, waits_for_api=True)
         assert (await plugin.handle(call)).status == 0
         async with asyncio.timeout(PATIENCE_S):
             while not (events := (await client.listing(EVENTS, fields="involvedObject.name=db-0")).items):  # noqa: ASYNC110 - no watch

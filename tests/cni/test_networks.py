@@ -12,8 +12,8 @@ import pytest
 
 from cni.framing import Call
 from cni.plugin import Plugin
-from cni.pods import BootTracker
-from cni.vanished_pods import CHECKS, VanishedPodDetector
+from cni.sandboxes import Sandboxes
+from cni.vanished_pods import VanishedPodDetector
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Request
@@ -108,15 +108,22 @@ async def test_a_sticky_pod_keeps_its_address(node: Host) -> None:
     assert ["red"] == node.networks()
 
 
-async def test_a_reboot_releases_addresses_in_all_networks(node: Host) -> None:
+def start_detector(node: Host, directory: Path, boot_id: str) -> VanishedPodDetector:
+    """The detector of a daemon that starts with this boot ID. `directory` has all files of the host."""
+    (directory / "boot_id").write_text(boot_id)
+    sandboxes = Sandboxes(directory, directory / "cni.sock", directory / "results", directory / "boot_id")
+    return VanishedPodDetector(node.ask, print, sandboxes)
+
+
+async def test_a_reboot_releases_addresses_in_all_networks(node: Host, tmp_path: Path) -> None:
     """A reboot releases the addresses in all networks, and a restart of the daemon releases none."""
     for network in ("default", "red"):
-        await node.call("ADD", network, {"network": network}, BootTracker(node.ask, print, "first").ask)
+        await node.call("ADD", network, {"network": network}, start_detector(node, tmp_path, "first").ask)
 
     for boot, left in (("first", ["default", "red"]), ("second", [])):
         node.cluster.crash("a")
         node.cluster.start("a")
-        await BootTracker(node.ask, print, boot).release_earlier_boots()
+        await start_detector(node, tmp_path, boot).check()
         assert left == node.networks()
 
 
@@ -126,16 +133,13 @@ async def test_leaks_are_found_in_all_networks(node: Host, tmp_path: Path) -> No
     (problem,) = (await node.ask(ReportPodMismatches(("cni/net/p/net1",)))).problems
     assert problem.detail.endswith("--network red")
 
-    netns, result = tmp_path / "netns", tmp_path / "net-p-net1"
-    cached = {"kind": "cniCacheV1", "networkName": "net", "containerId": "p", "ifName": "net1"}
-    result.write_text(json.dumps({**cached, "netns": str(netns)}))
+    netns, vanished = tmp_path / "netns", start_detector(node, tmp_path, "first")
+    (tmp_path / "results").mkdir()
+    (tmp_path / "results/other").write_text(json.dumps({"kind": "cniCacheV1", "containerId": "other"}))
     netns.touch()
-    (tmp_path / "other").touch()
-    vanished = VanishedPodDetector(node.ask, print, tmp_path)
-    await vanished.check()
+    vanished.note_added("cni/net/p/net1", str(netns))
     netns.unlink()
-    result.unlink()
-    for _ in range(CHECKS):
+    for _ in range(2):
         await vanished.check()
 
     assert [] == node.networks()
@@ -190,17 +194,17 @@ async def test_a_configuration_can_list_a_pool_for_each_rack(node: Host) -> None
     assert result["ips"][0]["address"].startswith("10.2.0.")
 
 
-async def test_a_reboot_releases_an_imported_pod(node: Host) -> None:
+async def test_a_reboot_releases_an_imported_pod(node: Host, tmp_path: Path) -> None:
     """
     A reboot releases the addresses of an imported pod.
 
     The import does not record the boot, so the daemon does that while it runs.
     """
-    boots = BootTracker(node.ask, print, "first")
-    await boots.release_earlier_boots()
+    vanished = start_detector(node, tmp_path, "first")
+    await vanished.check()
     await node.call("ADD", "imported")
-    await boots.record()
+    await vanished.check()
     assert ["default"] == node.networks()
 
-    await BootTracker(node.ask, print, "second").release_earlier_boots()
+    await start_detector(node, tmp_path, "second").check()
     assert [] == node.networks()

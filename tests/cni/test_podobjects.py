@@ -72,15 +72,12 @@ async def cluster(
 
 async def test_a_namespace_and_the_pod_suffice(cluster: Cluster, api_server: ApiServer) -> None:
     """
-    Without cached results, an address is released only when both the pod and its netns are gone.
+    Despite its cached result, an address is released when both the pod and its netns are gone.
 
     Nothing is released while the API server does not respond.
     """
     host, held = cluster.host, cluster.host.allocator.held
     keys = {await host.add(name, CNI_ARGS=await cluster.create(name)) for name in ("c1", "c2")}
-    for name in ("c1", "c2"):
-        (host.results / f"net-{name}-eth0").unlink()
-    await host.check()
     await cluster.delete("c1")
     await host.check(3)
     assert keys < set(held), "its namespace exists"
@@ -94,47 +91,19 @@ async def test_a_namespace_and_the_pod_suffice(cluster: Cluster, api_server: Api
         assert keys < set(held), "the API server does not answer"
     finally:
         await asyncio.to_thread(api_server.start)
-    await host.check()
+    await host.check(2)
 
     assert {"cni/net/stays/eth0", "cni/net/c2/eth0"} == set(held)
     (report,) = host.reports
     assert ("pod-vanished", "cni/net/c1/eth0") == (report.event, dict(report.fields)["key"])
-    assert "cni/net/c2/eth0" in host.allocator.vanished, "the API server has this pod"
+    assert ("cni/net/c2/eth0",) == host.allocator.vanished, "the API server has this pod"
 
 
-async def test_a_pod_that_vanished_while_the_daemon_was_down(cluster: Cluster) -> None:
-    """A pod that vanished while the daemon was down is released if every netns is another container's."""
-    host, held = cluster.host, cluster.host.allocator.held
-    key = await host.add("c1", CNI_ARGS=await cluster.create("c1"))
-    await cluster.delete("c1")
-    host.lose("c1")
-    host.restart()
-    await host.check(3)
-    assert (key in held, host.allocator.vanished) == (True, (key,)), "the namespace `other` may be its own"
-
-    (host.netns / "other").unlink()
-    await host.check()
-    assert key in held
-    await host.check()
-    assert ["cni/net/stays/eth0"] == list(held)
-
-
-async def test_a_container_that_is_attached_again_keeps_its_addresses(cluster: Cluster) -> None:
-    """
-    A container that is attached again keeps its addresses even if its pod was deleted.
-
-    The checks before the new ADD do not count.
-    """
+async def test_a_deleted_pod_whose_namespace_was_never_seen_is_reported(cluster: Cluster) -> None:
+    """A Pod object can be deleted while its containers run, so that alone releases nothing."""
     host = cluster.host
-    (host.netns / "other").unlink()
-    about = await cluster.create("c1")
-    key = await host.add("c1", CNI_ARGS=about)
+    key = await host.add("c1", CNI_ARGS=await cluster.create("c1"), CNI_NETNS="/not/visible")
     await cluster.delete("c1")
-    host.lose("c1")
-    host.restart()
-    await host.check()
-    await host.add("c1", CNI_ARGS=about)
-    host.lose("c1")
-    await host.check()
+    await host.check(3)
 
-    assert key in host.allocator.held
+    assert (True, (key,)) == (key in host.allocator.held, host.allocator.vanished)

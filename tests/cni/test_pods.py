@@ -8,32 +8,40 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from cni.framing import Call
-from cni.pods import create_plugin, read_boot_id
+from cni.pods import create_plugin
+from cni.sandboxes import Sandboxes
+from cni.traces import BOOT_ID
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations
+from weaveipam.core.protocol.requests.allocation import Collect, GetAllocations, Release
 from weaveipam.errors import StorageError
 
 Until = Callable[[Callable[[], bool]], Awaitable[None]]
 
 
-async def test_calls_have_the_boot_of_this_host(allocator: Any, make_call: Callable[..., Call]) -> None:
-    """The addresses of pods from earlier boots are released before the first call is served."""
+async def test_calls_have_the_boot_of_this_host(
+    allocator: Any, make_call: Callable[..., Call], sandboxes: Sandboxes
+) -> None:
+    """Concurrent first ADDs release the addresses of earlier boots once, and a DEL does not wait for that."""
     async with contextlib.AsyncExitStack() as stack:
-        plugin = create_plugin(stack, allocator.ask, lambda _: None)
-        assert 0 == (await plugin.handle(make_call("ADD"))).status
+        plugin = create_plugin(stack, allocator.ask, lambda _: None, sandboxes)
+        await plugin.handle(make_call("DEL"))
+        await asyncio.gather(*(plugin.handle(make_call("ADD", container=name)) for name in ("c1", "c2")))
 
-    collect, allocate = allocator.asked
-    assert Collect("cni/", (), network=None, boot=read_boot_id()) == collect
-    assert isinstance(allocate, Allocate)
-    assert read_boot_id() == allocate.boot
+    boot_id = BOOT_ID.read_text().strip()
+    release, collect, *adds = allocator.changes
+    assert isinstance(release, Release)
+    assert Collect("cni/", (), network=None, boot=boot_id) == collect
+    assert [boot_id] * 2 == [add.boot for add in adds]
 
 
-async def test_addresses_of_earlier_boots_are_released_without_a_call(allocator: Any, until: Until) -> None:
+async def test_addresses_of_earlier_boots_are_released_without_a_call(
+    allocator: Any, until: Until, sandboxes: Sandboxes
+) -> None:
     """A background task releases addresses of earlier boots without any call, and ends with the daemon."""
     reports: list[Report] = []
     allocator.responses.append(StorageError("the disk is full"))
     async with contextlib.AsyncExitStack() as stack:
-        create_plugin(stack, allocator.ask, reports.append, settled_s=0)
+        create_plugin(stack, allocator.ask, reports.append, sandboxes, settled_s=0)
         await until(lambda: bool(reports))
         assert "pod-check-failed" == reports[0].event
     await asyncio.sleep(0)

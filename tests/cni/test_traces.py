@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,16 +11,15 @@ from typing import Any
 
 import pytest
 
-from cni.traces import scan_host
+from cni.traces import Sighting, look_at, read_results
 
 SCRIPT = """
-mount -t tmpfs none /run && mkdir /run/netns && touch /run/netns/a /run/netns/other
+mount -t tmpfs none /run && mkdir /run/netns && touch /run/netns/a
 mount -t tmpfs none /var && mkdir /var/run
 exec "$0" -c '
-from pathlib import Path
-from cni.traces import scan_host
-found = scan_host(Path("/none"), (), ["/var/run/netns/a", "/var/run/netns/b", "/run/netns/a"])
-print(sorted(found.namespaces.items()), sorted(found.unknown_namespaces))'
+from cni.traces import look_at
+found = [look_at(path) for path in ("/run/netns/a", "/var/run/netns/a", "/var/run/netns/b")]
+print([it.created_at is not None for it in found], len({it.directory for it in found}))'
 """
 
 
@@ -41,7 +41,7 @@ def test_the_namespace_of_a_cached_result(tmp_path: Path, more: dict[str, Any], 
     about = {"kind": "cniCacheV1", "containerId": "c1", "ifName": "eth0", "networkName": "net"}
     (tmp_path / "net-c1-eth0").write_text(json.dumps({**about, **more}))
 
-    assert expected == scan_host(tmp_path, (), ()).new_results["net-c1-eth0"].netns
+    assert expected == read_results(tmp_path).namespaces["c1"]
 
 
 @pytest.mark.root
@@ -50,5 +50,9 @@ def test_the_hosts_run_directory_has_two_names() -> None:
     apart = ["unshare", "--mount", "--propagation", "private", "sh", "-c", SCRIPT, sys.executable]
     said = subprocess.run(apart, stdout=subprocess.PIPE, text=True, check=True).stdout
 
-    expected = [("/run/netns/a", True), ("/var/run/netns/a", True), ("/var/run/netns/b", False)]
-    assert f"{expected} ['/run/netns/other']\n" == said
+    assert "[True, True, False] 1\n" == said
+
+
+def test_the_daemons_own_namespace_is_no_sandbox() -> None:
+    """In a private PID namespace, the process ID of a sandbox can be that of a process of the daemon."""
+    assert Sighting() == look_at(f"/proc/{os.getpid()}/ns/net")

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import subprocess
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from cni.framing import Call
+from cni.sandboxes import NAME
 from support.traces import Host
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import GetAllocations
 
 MakeCall = Callable[..., Call]
 
@@ -47,113 +48,95 @@ async def test_addresses_of_a_vanished_pod_are_released(host: Host) -> None:
     assert [report] == host.reports
 
 
-async def test_a_daemon_that_started_later_knows_the_namespace_from_the_cache(host: Host) -> None:
-    """A restarted daemon reads a pod's netns path from the cached result, and releases nothing without it."""
-    told, untold = await host.add("c1"), await host.add("c2", notes_netns=False)
-    host.restart()
-    await host.check()
-    host.lose("c1")
-    host.lose("c2")
-    await host.check(3)
-
-    assert told not in host.allocator.held
-    assert untold in host.allocator.held
-
-
-async def test_pods_that_vanished_while_the_daemon_was_down_are_reported(host: Host) -> None:
-    """
-    Pods that vanished while the daemon was down keep their addresses, and are reported until released.
-
-    There is too little evidence to release them automatically.
-    """
-    gone, _ = await host.add("c1"), await host.add("c2")
-    host.lose("c1")
-    host.restart()
-    await host.check()
-    assert () == host.allocator.vanished
-    await host.check()
-    assert (gone,) == host.allocator.vanished
-    assert gone in host.allocator.held
-
-    del host.allocator.held[gone]
-    await host.check()
-    assert () == host.allocator.vanished
-
-
-async def test_imported_containers_are_not_reported(host: Host) -> None:
-    """
-    Imported containers are reported only when their network namespace is gone.
-
-    Only their old network has cached a result.
-    """
-    (host.netns / "other").unlink()
-    key = await host.import_container("c1")
-    await host.add("c2")
-    await host.check(3)
-    assert () == host.allocator.vanished
-
-    (host.netns / "c1").unlink()
+@pytest.mark.parametrize("cached_as", ["net", "multus-cni-network"])
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_pod_that_no_check_has_seen_is_released(
+    host: Host, cached_as: str, *, restarts: bool
+) -> None:
+    """The ADD suffices to see a short Job's namespace, also behind Multus or if the daemon then restarts."""
+    await host.add("job", cached_as=cached_as)
+    host.lose("job")
+    if restarts:
+        host.restart()
     await host.check(2)
-    assert ((key,), {key}) == (host.allocator.vanished, set(host.allocator.held) - {"cni/net/c2/eth0"})
+
+    assert {} == host.allocator.held
 
 
-@pytest.mark.parametrize("left", ["netns", "results"])
-async def test_one_of_the_two_is_enough_to_stay(host: Host, left: str) -> None:
-    """A pod with only a namespace, or only a cached result, may still run."""
+@pytest.mark.parametrize("cached_as", ["net", "old-network"])
+async def test_a_pod_without_a_record_is_found_through_the_cache(host: Host, cached_as: str) -> None:
+    """An imported pod, or one of an earlier release, is released only if the daemon has seen its netns."""
+    seen, unseen = [await host.add(name, cached_as=cached_as) for name in ("c1", "c2")]
+    (host.netns / "c2").unlink()
+    host.restart(without_records=True)
+    await host.check(3)
+    assert (unseen,) == host.allocator.vanished
+
+    host.lose("c1")
+    host.uncache("c2")
+    await host.check(3)
+    assert (False, True) == (seen in host.allocator.held, unseen in host.allocator.held)
+
+
+async def test_a_pod_with_a_namespace_is_neither_released_nor_reported(host: Host) -> None:
+    """A missing cached result means nothing while the namespace exists."""
     key = await host.add("c1")
+    await host.add("c2")
+    host.uncache("c1")
+    await host.check(4)
+
+    assert (True, ()) == (key in host.allocator.held, host.allocator.vanished)
+
+
+async def test_a_pod_that_the_runtime_still_knows_is_reported(host: Host) -> None:
+    """A pod can outlive the file of its namespace, so it is only reported, until its address is released."""
+    key = await host.add("c1")
+    (host.netns / "c1").unlink()
     await host.check()
-    (host.results / "net-c1-eth0" if left == "netns" else host.netns / "c1").unlink()
+    assert () == host.allocator.vanished
+    await host.check(3)
+    assert (key,) == host.allocator.vanished
+
+    del host.allocator.held[key]
+    await host.check()
+    assert () == host.allocator.vanished
+
+
+async def test_a_namespace_that_was_never_seen_is_not_missed(host: Host) -> None:
+    """A daemon that cannot see the namespaces releases nothing, and reports only pods without a result."""
+    gone, _ = [await host.add(name, CNI_NETNS=f"{host.root}/not-mounted-{name}") for name in ("c1", "c2")]
+    host.uncache("c1")
     await host.check(4)
 
-    assert key in host.allocator.held
+    assert (2, (gone,)) == (len(host.allocator.held), host.allocator.vanished)
 
 
-async def test_files_that_were_never_seen_do_not_count(host: Host) -> None:
-    """Files that the daemon never saw are no evidence, as a container may lack one or both directories."""
-    for container, unseen in (("c1", host.netns), ("c2", host.results)):
-        await host.add(container)
-        next(unseen.glob(f"*{container}*")).unlink()
-    await host.check(2)
-    for path in (*host.netns.glob("c*"), *host.results.glob("net-*")):
-        path.unlink()
-    await host.check(4)
-
-    assert 2 == len(host.allocator.held)
-
-
-@pytest.mark.parametrize("unseen", ["netns", "results"])
-async def test_containers_that_cannot_be_watched_are_forgotten(host: Host, unseen: str) -> None:
-    """Containers whose files the daemon cannot see are forgotten, because it may serve them for years."""
-    for number in range(5):
-        await host.add(f"c{number}")
-        (host.results / f"net-c{number}-eth0").unlink()
-    getattr(host, unseen).rename(host.results.with_name("away"))
+async def test_records_end_with_their_allocations(host: Host) -> None:
+    """The records of deleted pods are removed, and a line that was cut short damages no other."""
+    await host.add("c1")
+    await host.plugin.handle(host.make_call("DEL", container="c1"))
+    file = host.root / NAME
+    file.write_text(file.read_text() + '\n{"key": "cni/net/')
+    key = await host.add("c2")
+    host.restart()
     await host.check(2)
 
-    assert {} == host.vanished._netns
-
-
-def spoil(directory: Path, how: str) -> None:
-    """Makes a directory useless as evidence."""
-    if how == "emptied":
-        (directory / "other").unlink()
-        return
-    directory.rename(directory.with_name("elsewhere"))
-    if how == "a file":
-        directory.touch()
+    assert [key] == [json.loads(line)["key"] for line in file.read_text().strip().splitlines()]
 
 
 @pytest.mark.parametrize("what", ["netns", "results"])
-@pytest.mark.parametrize("how", ["emptied", "away", "a file"])
-async def test_a_useless_directory_releases_nothing(host: Host, what: str, how: str) -> None:
-    """An emptied, missing or unreadable directory causes no release."""
+@pytest.mark.parametrize("replacement", [Path.mkdir, Path.touch, Path.exists])
+async def test_a_directory_that_is_not_mounted_releases_nothing(
+    host: Host, what: str, replacement: Callable[[Path], object]
+) -> None:
+    """A pod is only reported if the daemon sees another directory, a file, or nothing in place of either."""
     key = await host.add("c1")
-    await host.check()
     host.lose("c1")
-    spoil(getattr(host, what), how)
+    getattr(host, what).rename(host.root / "elsewhere")
+    replacement(getattr(host, what))
     await host.check(4)
 
-    assert key in host.allocator.held
+    assert (True, (key,)) == (key in host.allocator.held, host.allocator.vanished)
 
 
 async def test_evidence_must_last_from_one_check_to_the_next(host: Host) -> None:
@@ -179,9 +162,10 @@ async def test_a_container_that_is_attached_again_keeps_its_addresses(host: Host
     await host.check()
     host.allocator.gate.clear()
     checking = asyncio.ensure_future(host.check())
-    while GetAllocations(key=key) not in host.allocator.asked:  # noqa: ASYNC110 - the other task's doing
+    host.allocator.asked.clear()
+    while not host.allocator.asked:  # noqa: ASYNC110 - the other task's doing
         await asyncio.sleep(0.001)
-    adding = asyncio.ensure_future(host.add("c1"))
+    adding = asyncio.ensure_future(host.add("c1", CNI_NETNS="/not/visible"))
     await asyncio.sleep(0)
     host.allocator.gate.set()
     await asyncio.gather(checking, adding)
@@ -223,7 +207,7 @@ async def test_durable_allocations_stay(host: Host) -> None:
     host.lose("c1")
     await host.check(3)
 
-    assert key in host.allocator.held
+    assert (True, (key,)) == (key in host.allocator.held, host.allocator.vanished)
 
 
 async def test_other_files_in_the_results_are_ignored(host: Host) -> None:
@@ -256,22 +240,32 @@ def namespaces() -> Iterator[Callable[[str], Path]]:
 
 
 @pytest.mark.root
-async def test_real_namespaces_are_missed(
-    host: Host, namespaces: Callable[[str], Path], until: Callable[[Callable[[], bool]], Awaitable[None]]
-) -> None:
-    """Regular checks notice that `ip netns` has deleted a namespace."""
+async def test_real_namespaces_are_missed(host: Host, namespaces: Callable[[str], Path]) -> None:
+    """The checks notice that `ip netns` has deleted a namespace."""
     mark = os.getpid()
     gone, stays = namespaces(f"wv-{mark}-a"), namespaces(f"wv-{mark}-b")
     for path in (gone, stays):
-        host.netns = path.parent
-        await host.add(path.name)
-    host.vanished._interval_s = 0.01
-    running = asyncio.ensure_future(host.vanished.run())
-    attachments = host.vanished._attachments
-    await until(lambda: [True] * 2 == [attachment.has_seen_netns for attachment in attachments.values()])
+        await host.add(path.name, CNI_NETNS=str(path))
+        host.uncache(path.name)
     await asyncio.to_thread(subprocess.run, ["ip", "netns", "delete", gone.name], check=True)
-    (host.results / f"net-{gone.name}-eth0").unlink()
-    await until(lambda: len(host.allocator.held) == 1)
-    running.cancel()
+    await host.check(2)
 
     assert [f"cni/net/{stays.name}/eth0"] == list(host.allocator.held)
+
+
+@pytest.mark.root
+async def test_the_namespace_of_a_process_is_missed(host: Host) -> None:
+    """A namespace that the runtime specifies as /proc/PID/ns/net is gone when the process has exited."""
+    process = await asyncio.create_subprocess_exec(
+        *("unshare", "--net", "sh", "-c", "echo; read line"), stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    assert process.stdout is not None
+    await process.stdout.readline()
+    key = await host.add("c1", CNI_NETNS=f"/proc/{process.pid}/ns/net")
+    host.uncache("c1")
+    await host.check(2)
+    assert key in host.allocator.held
+
+    await process.communicate(b"\n")
+    await host.check(2)
+    assert key not in host.allocator.held

@@ -41,7 +41,6 @@ from weaveipam.kube.client import IPAM_CLAIMS, NODES, PODS, Client, Object
 ADDRESSES = {"node-1": "192.0.2.1", "node-2": "192.0.2.2"}
 MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 PATIENCE_S = 60.0
-NAMESPACES = Path("/run/netns")
 
 
 @pytest.mark.essential("pod annotations")
@@ -235,13 +234,9 @@ def compare(host: Host) -> None:
     host.delete("twice")
     host.wait(lambda: not host.problems())
 
-    # A namespace that no container is known to have may be that of the lost one.
+    # The runtime and the API server still know this pod, so it may run in a namespace without a file.
     host.run("unclear")
-    host.kill()
-    host.delete("unclear")
-    host.lose("unclear")
-    (NAMESPACES / "of-somebody").touch()
-    host.start()
+    subprocess.run(["ip", "netns", "delete", "unclear"], check=True)
     host.wait(lambda: "pod-gone" in host.problems())
     assert {"stays", "forced", "unclear"} == host.allocated()
 

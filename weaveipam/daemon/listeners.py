@@ -12,6 +12,7 @@ from aiohttp import web
 
 from cni.lastroutes import LastRoutes
 from cni.pods import create_plugin
+from cni.sandboxes import Sandboxes
 from cni.server import CniServer
 from cni.spool import Spool
 from weaveipam.core.protocol.effects import Report
@@ -98,6 +99,7 @@ async def open_listeners(
         stack,
         metrics.ask,
         reporter,
+        Sandboxes(config.data_dir, config.cni_socket),
         pod_cache=pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ from typing import Any
 from cni.framing import Call
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
+from cni.sandboxes import NAME, Sandboxes
 from cni.vanished_pods import VanishedPodDetector
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
@@ -25,6 +27,7 @@ class Host:
         make_call: Callable[..., Call],
         directory: PodCache | None = None,
     ) -> None:
+        self.root = root
         self.netns = root / "netns"
         self.results = root / "results"
         self.netns.mkdir()
@@ -34,44 +37,47 @@ class Host:
         self.directory = directory
         self.make_call = make_call
         self.restart()
-        for place in (self.netns, self.results):  # of a pod of another network
-            (place / "other").touch()
+        self.cache("other", "another-network")
 
-    def restart(self) -> None:
-        """Starts a new daemon, which knows no attachments."""
+    def restart(self, *, without_records: bool = False) -> None:
+        """Starts a new daemon. Without records, it is as if an earlier release had run before."""
+        if without_records:
+            (self.root / NAME).unlink()
         ask, report = self.allocator.ask, self.reports.append
         pods = None if self.directory is None else PodObjects(self.directory, ask, report)
-        self.vanished = VanishedPodDetector(ask, report, self.results, pods=pods)
-        self.plugin = Plugin(self.allocator.ask, on_add=self.vanished.note_added)
+        self.sandboxes = Sandboxes(self.root, self.root / "cni.sock", self.results, self.root / "boot_id")
+        self.vanished = VanishedPodDetector(ask, report, self.sandboxes, pods)
+        self.plugin = Plugin(self.vanished.ask, on_add=self.vanished.note_added)
 
-    async def add(self, container: str, *, notes_netns: bool = True, **more: str) -> str:
+    def change_boot_id(self, *, without_records: bool = False) -> None:
+        """Starts a new daemon that sees another boot ID. The files of containers stay as they are."""
+        (self.root / "boot_id").write_text(str(uuid.uuid4()))
+        self.restart(without_records=without_records)
+
+    async def add(self, container: str, *, cached_as: str = "net", **more: str) -> str:
         """Attaches a container as a runtime does, perhaps with more variables, and returns its key."""
-        path = self.netns / container
-        if not path.exists():  # a real one cannot be touched
-            path.touch()
-        call = self.make_call("ADD", container=container, CNI_NETNS=str(path), **more)
-        reply = await self.plugin.handle(call)
-        assert reply.status == 0
-        self._cache(container, "net", notes_netns=notes_netns)
+        if "CNI_NETNS" not in more:
+            (self.netns / container).touch()
+        path = more.setdefault("CNI_NETNS", str(self.netns / container))
+        reply = await self.plugin.handle(self.make_call("ADD", container=container, **more))
+        assert reply.status == 0, reply
+        self.cache(container, cached_as, path)
         return f"cni/net/{container}/eth0"
 
-    async def import_container(self, container: str) -> str:
-        """Attaches a container like `add`, but as if another network had, and its address was imported."""
-        key = await self.add(container)
-        (self.results / f"net-{container}-eth0").unlink()
-        self._cache(container, "old")
-        self.restart()
-        return key
-
-    def _cache(self, container: str, network: str, *, notes_netns: bool = True) -> None:
+    def cache(self, container: str, network: str, netns: str = "") -> None:
+        """Writes the cached result of a container."""
         said = {"kind": "cniCacheV1", "containerId": container, "ifName": "eth0", "networkName": network}
-        document = {**said, "netns": str(self.netns / container)} if notes_netns else said
-        (self.results / f"{network}-{container}-eth0").write_text(json.dumps(document))
+        (self.results / f"{network}-{container}-eth0").write_text(json.dumps({**said, "netns": netns}))
+
+    def uncache(self, container: str) -> None:
+        """Removes the cached results of a container."""
+        for path in self.results.glob(f"*-{container}-eth0"):
+            path.unlink()
 
     def lose(self, container: str) -> None:
         """Removes both files without a deletion, as if the runtime had lost its state."""
         (self.netns / container).unlink()
-        (self.results / f"net-{container}-eth0").unlink()
+        self.uncache(container)
 
     async def check(self, times: int = 1) -> None:
         """Runs the check this many times."""

@@ -102,9 +102,7 @@ class Releases:
         Idle sticky names are not affected.
         """
         if request.boot:
-            unused, steps = self._allocation_manager.find_from_earlier_boots(
-                request.network, request.prefix, request.boot
-            )
+            unused, steps = self._allocation_manager.find_from_earlier_boots(request)
         else:
             unused, steps = shared_allocations.collect(self._local.allocations, request)
         ending = Ending.REBOOTED if request.boot else Ending.COLLECTED

@@ -24,6 +24,7 @@ from ring.address import Range
 from weaveipam.core.protocol.decisions import NameRecord
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Leased, RecordKey
+from weaveipam.core.protocol.requests.allocation import Collect
 from weaveipam.core.protocol.requests.history import Ending, labels_after_repeat
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.state.local_state import LocalState
@@ -189,14 +190,12 @@ class AllocationManager:
             local.foreign.add(new)
         return Persist((allocations.record_of(new),), (), _durability(new))
 
-    def find_from_earlier_boots(
-        self, network: str | None, prefix: str, boot: str
-    ) -> tuple[tuple[Allocation, ...], list[Persist]]:
+    def find_from_earlier_boots(self, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
         """
         Finds the allocations of pods from earlier boots of the host, which the caller should release.
 
         Durable allocations, idle sticky names, and imported allocations (which have no labels) do not belong
-        to pods, and are never returned.
+        to pods, and are never returned. Those that the request keeps are assigned to the current boot.
 
         COMPAT(0.1.0, stored): an allocation without a boot ID is assigned to the current boot, and stored
         again.
@@ -204,19 +203,20 @@ class AllocationManager:
         Returns:
             The allocations from earlier boots, and the write that stores any newly assigned boot IDs.
         """
-        allocations = self._local.allocations
-        pods = [
-            allocation
-            for allocation in allocations.starting_with(network, prefix)
-            if not (allocation.durable or allocation.is_idle)
-        ]
-        without_boot = [pod for pod in pods if pod.labels and (pod.network, pod.key) not in allocations.boots]
-        allocations.boots |= {(pod.network, pod.key): boot for pod in without_boot}
-        earlier_pods = tuple(
-            pod for pod in pods if allocations.boots.get((pod.network, pod.key), boot) != boot
-        )
-        records = tuple(Leased(allocation, boot) for allocation in without_boot)
-        return earlier_pods, [Persist(records, (), _durability(*without_boot))] if records else []
+        allocations, keep = self._local.allocations, frozenset(request.keep)
+        earlier, current = [], []
+        for pod in allocations.starting_with(request.network, request.prefix):
+            key = pod.network, pod.key
+            boot = allocations.boots.get(key)
+            if pod.durable or pod.is_idle or boot == request.boot or not (boot or pod.labels):
+                continue
+            if boot and keep.isdisjoint(allocations.containers.get(key) or (pod.key,)):
+                earlier.append(pod)
+            else:
+                allocations.boots[key] = request.boot
+                current.append(pod)
+        records = tuple(map(allocations.record_of, current))
+        return tuple(earlier), [Persist(records, (), _durability(*current))] if records else []
 
     def take_expired(self, now: float) -> tuple[Allocation, ...]:
         """Returns up to `EXPIRED_MAX` allocations whose `ttl` has expired. The caller must release them."""

@@ -9,20 +9,21 @@ from pathlib import Path
 
 import pytest
 
+from cni.sandboxes import Sandboxes
 from ring.ring import Peer
 from simulations.testbeds.installation import NAMESPACE, install
 from support.patience import PATIENCE_S
 from weaveipam.config.config import Config
 from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.records import Born, Identity
-from weaveipam.core.protocol.values import ClusterGenesis
+from weaveipam.core.protocol.records import Born, Identity, Leased
+from weaveipam.core.protocol.values import Allocation, ClusterGenesis
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
-from weaveipam.daemon.kubernetes.node_watch import UID_NAME
+from weaveipam.daemon.kubernetes.node_watch import LATEST_UID_NAME, UID_NAME
 from weaveipam.daemon.kubernetes.origin import Origin, origin_of_pod, read_origin, write_origin
 from weaveipam.kube.access import Access, from_kubeconfig
-from weaveipam.kube.client import CONFIG_MAPS, NODES, Client
+from weaveipam.kube.client import CONFIG_MAPS, NODES, PODS, Client
 from weaveipam.kube.discovery import OBJECT
 
 pytestmark = pytest.mark.slow
@@ -39,13 +40,25 @@ class Host:
     def __init__(self, admin: Client, access: Access, data_dir: Path) -> None:
         self.admin, self.access, self.data_dir = admin, access, data_dir
         self.reports = asyncio.Queue[Report]()
+        self.leases: list[Leased] = []
+
+    def run_pod(self, uid: str) -> Path:
+        """Adds a pod's allocation to the store, and returns the file of its network namespace."""
+        key, netns = "cni/net/c1/eth0", self.data_dir / "netns"
+        netns.touch()
+        Sandboxes(self.data_dir, Config(name="n1").cni_socket).record(key, str(netns))
+        self.leases.append(Leased(Allocation(key, "default", (), durable=False, labels=(("uid", uid),))))
+        return netns
 
     def start(self, *, name: str = "n1", owner: str = "n1", is_cut_off: bool = False) -> LeftoverCheck:
         """The check of a daemon that starts now."""
         access = replace(self.access, server="https://127.0.0.1:1") if is_cut_off else self.access
         config = Config(name=name, data_dir=self.data_dir)
         check = LeftoverCheck(
-            config, (Identity(Peer(owner, 1), None), Born(BIRTH)), access, self.reports.put_nowait
+            config,
+            (Identity(Peer(owner, 1), None), Born(BIRTH), *self.leases),
+            access,
+            self.reports.put_nowait,
         )
         check.timeout_s = 0
         return check
@@ -102,6 +115,50 @@ async def test_a_reinstallation_in_a_new_namespace_keeps_the_state(host: Host) -
     await host.set_entry()
 
     assert "" == await host.start(name="n2", owner="n2").before_serving()
+
+
+async def test_a_node_that_registered_again_under_the_daemon_is_recognized(host: Host) -> None:
+    """The Node that the daemon saw last shows that this is the same Kubernetes cluster."""
+    node = await host.admin.create(NODES, {"metadata": {"name": "n3"}})
+    (host.data_dir / UID_NAME).write_text("another node")
+    (host.data_dir / LATEST_UID_NAME).write_text(node["metadata"]["uid"])
+    write_origin(host.data_dir, ELSEWHERE)
+    await host.set_entry()
+
+    assert "" == await host.start(name="n3", owner="n3").before_serving()
+
+
+async def test_a_pod_with_an_allocation_is_recognized(host: Host) -> None:
+    """A Pod object shows that this is the same Kubernetes cluster, although Node and namespace are new."""
+    spec = {"nodeName": "n4", "containers": [{"name": "main", "image": "none"}]}
+    pod = await host.admin.create(PODS, {"metadata": {"name": "survivor"}, "spec": spec}, "default")
+    host.run_pod(pod["metadata"]["uid"])
+    write_origin(host.data_dir, ELSEWHERE)
+    await host.set_entry()
+
+    assert "" == await host.start(name="n4", owner="n4").before_serving()
+
+
+@pytest.mark.parametrize("name", ["n1", "renamed"])
+@pytest.mark.parametrize("is_overridden", [False, True])
+async def test_state_is_not_set_aside_while_a_sandbox_exists(
+    host: Host, name: str, *, is_overridden: bool
+) -> None:
+    """The daemon waits and names the container, until its namespace is gone or an operator insists."""
+    netns = host.run_pod("of another Kubernetes cluster")
+    write_origin(host.data_dir, ELSEWHERE)
+    await host.set_entry()
+
+    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
+        waiting = group.create_task(host.start(name=name).before_serving())
+        detail = dict((await host.reports.get()).fields)["detail"]
+        assert ("cni/net/c1/eth0" in str(detail), waiting.done()) == (True, False)
+        if is_overridden:
+            set_aside.request(host.data_dir)
+        else:
+            netns.unlink()
+
+    assert "the state belongs to" in waiting.result()
 
 
 async def test_state_of_unknown_origin_continues_its_cluster(host: Host) -> None:
@@ -163,8 +220,9 @@ async def test_a_daemon_that_learns_late_stops(host: Host) -> None:
 
     assert "" == await check.before_serving()
     await check.while_serving(stopped.set)
-    assert stopped.is_set()
-    assert set_aside.is_requested(host.data_dir)
+    assert (True, "cluster-differs") == (stopped.is_set(), host.reports.get_nowait().event)
+    assert "the API server cannot be read" in await host.why_waiting(host.start(is_cut_off=True))
+    assert f"belongs to cluster {OURS}" in await host.start().before_serving()
 
 
 async def test_a_clone_does_not_need_the_api_server(host: Host) -> None:

@@ -144,16 +144,17 @@ async def test_only_a_new_node_joins_again(client: Client, tmp_path: Path) -> No
 
 @pytest.mark.slow
 async def test_the_next_process_notices_a_new_node(client: Client, tmp_path: Path) -> None:
-    """The process that runs while its Node is created again neither joins nor stores the new UID."""
+    """The process that runs while its Node is created again does not join, and stores the new UID apart."""
     daemon = Daemon()
     first = await client.create(NODES, {"metadata": {"name": "watched"}})
     async with daemon.watching(client, "watched", tmp_path):
         await daemon.next(SetCordoned)
         await client.delete(NODES, "watched")
-        await client.create(NODES, {"metadata": {"name": "watched"}})
+        second = await client.create(NODES, {"metadata": {"name": "watched"}})
         await daemon.next(SetCordoned)
 
     assert Join() not in daemon.asked
+    assert second["metadata"]["uid"] == (tmp_path / "node-uid-latest").read_text()
     assert first["metadata"]["uid"] == (tmp_path / "node-uid").read_text()
 
 

@@ -4,7 +4,8 @@ Prevents a daemon from using leftover state that belongs to another node or anot
 A host keeps its data directory after `kubeadm reset`, and a cloned disk contains the data directory of the
 original host. A daemon that started from such state would allocate addresses for the wrong cluster, and could
 spread the wrong encryption key. So the state is checked before the daemon opens any socket. If it is left
-over, it is *set aside*, that is, moved into a subdirectory (see `weaveipam.daemon.set_aside`).
+over, it is *set aside*, that is, moved into a subdirectory (see `weaveipam.daemon.set_aside`). That
+never happens while a sandbox with one of its addresses exists (see `cni.sandboxes`).
 
 The check compares the state's *origin*, which records where it was last used (see `origin`), with the current
 Kubernetes cluster. An ordinary restart is recognized from the pod's token alone, so it does not wait for the
@@ -20,26 +21,35 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from cni.sandboxes import Sandboxes
 from weaveipam.config.config import Config
 from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.records import Born, Left, Record
+from weaveipam.core.protocol.records import Born, Leased, Left, Record
+from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.identity import identity_record
 from weaveipam.daemon.kubernetes.formation import PAUSE_S, RETRY_S, REVIEW_S
 from weaveipam.daemon.kubernetes.leftover_rules import Action, Evidence, Verdict, judge
-from weaveipam.daemon.kubernetes.node_watch import stored_node_uid
-from weaveipam.daemon.kubernetes.origin import Origin, origin_of_pod, read_origin, write_origin
+from weaveipam.daemon.kubernetes.node_watch import LATEST_UID_NAME, stored_node_uid
+from weaveipam.daemon.kubernetes.origin import (
+    SET_ASIDE_NAME,
+    Origin,
+    origin_of_pod,
+    read_origin,
+    write_origin,
+)
 from weaveipam.daemon.kubernetes.waiting_reasons import advise_on_differing
-from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
-from weaveipam.kube.client import NAMESPACES, NODES, ApiError, Client, NotFoundError
+from weaveipam.kube.client import NAMESPACES, NODES, PODS, ApiError, Client, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
 from weaveipam.system.clock import Backoff
 
 UNKNOWN_ORIGIN_S = 30.0
 """Seconds to wait for an unreachable API server if the origin of the state is unknown."""
+UNVERIFIED = "unverified"
+"""An `Origin.account` that matches no token."""
 
 
 class LeftoverCheck:
@@ -59,7 +69,8 @@ class LeftoverCheck:
         self.timeout_s = UNKNOWN_ORIGIN_S
         """Seconds to wait for the API server before state of unknown origin is used anyway."""
         self._name, self._data_dir = config.name, config.data_dir
-        self._config, self._records = config, records
+        self._config = config
+        self._leases = [record for record in records if isinstance(record, Leased)]
         self._access = access
         self._report = report
         identity = identity_record(records)
@@ -76,10 +87,29 @@ class LeftoverCheck:
             recorded = self._current  # COMPAT(0.3.0, stored)
         self._recorded = recorded
         self._is_verified = False
-        self._last_reason = ""
+        self._last_detail = ""
 
     async def before_serving(self) -> str:
         """Waits until it is known whether the state may be used. Returns why not, or "" if it may."""
+        if reason := await self._find_reason():
+            await self._wait_for_sandboxes(reason)
+        return reason
+
+    async def _wait_for_sandboxes(self, reason: str) -> None:
+        """Waits until no sandbox is seen to use an address of the state, or an operator overrides this."""
+        sandboxes = Sandboxes(self._data_dir, self._config.cni_socket)
+        keys = [key for lease in self._leases for key in lease.containers or (lease.allocation.key,)]
+        backoff = Backoff(PAUSE_S / 4, RETRY_S)
+        while not set_aside.is_requested(self._data_dir) and (keys := await sandboxes.find_existing(keys)):
+            self._report_unverified(
+                f"{reason}, but containers still use its addresses: {listed(keys)}. The daemon sets the "
+                "state aside and starts when they are gone, so delete their pods or reboot the host. To "
+                f"continue at the risk of duplicate IPs, run mkdir {self._data_dir / SET_ASIDE_NAME}"
+            )
+            await asyncio.sleep(backoff.next_s())
+
+    async def _find_reason(self) -> str:
+        """Returns why the state is left over, or "" if it is not."""
         if self._owner != self._name:
             return f"the state belongs to node {self._owner}, as on a cloned disk or a renamed host"
         if self._recorded is not None and self._has_same_token():
@@ -94,13 +124,13 @@ class LeftoverCheck:
         """
         Completes a check that `before_serving` made without the API server.
 
-        If the state turns out to be left over, this method marks it to be set aside and calls `stop`.
+        If the state turns out to be left over, this method calls `stop`, and makes the next start check the
+        state before it serves.
         """
         if self._is_verified:
             return
         if reason := await self._verify(REVIEW_S, math.inf, lambda _: None):
-            export_allocations(self._config, self._records)
-            set_aside.request(self._data_dir)
+            write_origin(self._data_dir, (self._recorded or Origin())._replace(account=UNVERIFIED))
             detail = f"{reason}. The daemon exits, and sets the state aside when it restarts"
             self._report(Report.error("cluster-differs", detail=detail))
             stop()
@@ -143,10 +173,10 @@ class LeftoverCheck:
         entry = await discovery.read_entry()
         kubernetes = (await client.get(NAMESPACES, namespace))["metadata"]["uid"]
         recorded, is_restart = self._recorded or Origin(), self._has_same_token()
-        # A reinstallation may have recreated the namespace, so an unchanged Node also proves that this is the
-        # same Kubernetes cluster.
+        # A reinstallation may have recreated the namespace, so a known Node or Pod also proves that this is
+        # the same Kubernetes cluster.
         is_same = recorded.kubernetes == kubernetes or (is_restart and not recorded.kubernetes)
-        is_same = is_same or await self._has_same_node(client)
+        is_same = is_same or await self._has_same_node(client) or await self._has_same_pod(client)
         if not recorded.kubernetes:
             is_restart = is_same
         evidence = Evidence(
@@ -173,20 +203,32 @@ class LeftoverCheck:
         return verdict
 
     async def _has_same_node(self, client: Client) -> bool:
+        known = (self._node_uid, stored_node_uid(self._data_dir, LATEST_UID_NAME))
         with suppress(NotFoundError):
-            return bool(self._node_uid == (await client.get(NODES, self._name))["metadata"]["uid"])
+            return (await client.get(NODES, self._name))["metadata"]["uid"] in known
+        return False
+
+    async def _has_same_pod(self, client: Client) -> bool:
+        """Returns whether one of this node's Pod objects has an allocation in the state."""
+        uids = {value for lease in self._leases for name, value in lease.allocation.labels if name == "uid"}
+        if not uids:
+            return False
+        with suppress(ForbiddenError):
+            pods = await client.listing(PODS, fields=f"spec.nodeName={self._name}")
+            return any(pod["metadata"]["uid"] in uids for pod in pods.items)
         return False
 
     def _report_waiting(self, reason: str) -> None:
-        """Logs why the daemon is waiting, unless the reason is unchanged."""
-        if reason == self._last_reason:
-            return
-        self._last_reason = reason
-        detail = (
+        self._report_unverified(
             f"the daemon assigns no addresses until ConfigMap {self._access.namespace}/{OBJECT} confirms "
             f"that the state in {self._data_dir} belongs to this cluster: {reason}"
         )
-        self._report(Report.warning("state-unverified", detail=detail))
+
+    def _report_unverified(self, detail: str) -> None:
+        """Logs why the daemon is waiting, unless the reason is unchanged."""
+        if detail != self._last_detail:
+            self._last_detail = detail
+            self._report(Report.warning("state-unverified", detail=detail))
 
 
 def _joins_outside(config: Config) -> bool:

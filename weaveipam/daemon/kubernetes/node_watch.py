@@ -36,6 +36,8 @@ from weaveipam.system import files
 
 UID_NAME = "node-uid"
 """The file in the data directory that stores the UID that the Node had at the last start."""
+LATEST_UID_NAME = "node-uid-latest"
+"""The file in the data directory that stores the UID of a Node that was recreated while the daemon ran."""
 LABELS_NAME = "node-labels"
 """The file in the data directory that stores the Node's labels, as a JSON object."""
 POD_CIDRS_NAME = "pod-cidrs"
@@ -70,6 +72,7 @@ class NodeWatch:
         self._warned_of: set[type[Exception]] = set()
         self._labels: dict[str, str] | None = None
         """The Node's labels. None until the Node has been read."""
+        self._uid = ""
         self._has_pod_cidrs = False
 
     async def run(self) -> None:
@@ -92,9 +95,12 @@ class NodeWatch:
         if (self.addresses, self.is_cordoned, self.calico) != state:
             self.addresses, self.is_cordoned, self.calico = state
             self.on_change()
-        # This is checked only once per process, because a recreated Node also gets a new daemon pod.
-        if self._labels is None:
-            await self._join_if_new(node["metadata"]["uid"])
+        previous_uid, self._uid = self._uid, node["metadata"]["uid"]
+        # This is checked only once per process, because a recreated Node usually gets a new daemon pod.
+        if not previous_uid:
+            await self._join_if_new(self._uid)
+        elif previous_uid != self._uid:
+            await self._store(LATEST_UID_NAME, self._uid)
         if (labels := node["metadata"]["labels"]) != self._labels:
             self._labels = labels
             await self._store(LABELS_NAME, json.dumps(labels, sort_keys=True))
@@ -137,10 +143,10 @@ class NodeWatch:
             self._report(Report.warning("node-unread", node=self._name, detail=str(error)))
 
 
-def stored_node_uid(data_dir: Path) -> str:
-    """Returns the UID that the Node had at the last start, or "" if it is unknown."""
+def stored_node_uid(data_dir: Path, name: str = UID_NAME) -> str:
+    """Returns the UID in the file `name`, by default that of the last start, or "" if it is unknown."""
     with suppress(OSError, ValueError):
-        return _read(data_dir / UID_NAME)
+        return _read(data_dir / name)
     return ""
 
 

@@ -96,7 +96,7 @@ class _Restore:
         return True
 
     def _power_off(self, machines: Sequence[Machine]) -> None:
-        self._state.observer.counter("power-cut", "power failure", [machine.name for machine in machines])
+        self._state.observer.mark("power-cut", "power failure", [machine.name for machine in machines])
         self._state.keep_off(machines, OFF_S)
 
     def _restore(
@@ -113,7 +113,7 @@ class _Restore:
             and not elector.has_uncounted_allocation
         ):
             self._power_off([machine for machine in informed if machine.name not in state.gone])
-            state.observer.counter("disk", f"{elector.name} is restored from a snapshot", [elector.name])
+            state.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])
             state.count("elector-restored")
             state.roll_back(elector, self._snapshot)
             self._world.timeline.after(ASK_S, self._request_conflicting_pool)

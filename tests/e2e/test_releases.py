@@ -77,6 +77,10 @@ class Host(Daemon):
         names = (record.name for record in self._records() if isinstance(record, StoredName))
         return {name.kept.key for name in names if name.kept}
 
+    def wait_for_replicas(self, keys: set[str]) -> None:
+        """Waits until the daemon stores the replicas of exactly these keys."""
+        self.wait(lambda: self.replicas() == keys, "in agreement with the owners")
+
     def _records(self) -> Sequence[Record]:
         with TemporaryDirectory() as copy:
             for path in (self.plan.directory / "data").glob(f"{STORE_NAME}*"):
@@ -426,13 +430,13 @@ def test_records_agree_through_an_upgrade_from_0_5_and_back(
     for number, (host, sources) in enumerate(steps, start=1):
         other = hosts[hosts.index(host) - 1]
         other.allocate("released", durable=True)
-        host.wait(lambda host=host: "released" in host.replicas(), "done with the replication")
+        host.wait_for_replicas({*had, "released"})
         assert host.terminate() == 0
         other.ask("DELETE", "/v1/allocations/released")
         other.allocate(f"{other.name}-renewed", durable=True, ttl=3600 * number)
         had[f"vm-{number}"] = other.allocate(f"vm-{number}", durable=True)
         run({host: sources})
-        host.wait(lambda host=host: host.replicas() == had.keys(), "in agreement with the owners")
+        host.wait_for_replicas(set(had))
 
     remove(b, a, [b, c])
 

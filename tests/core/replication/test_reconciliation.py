@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -12,6 +13,8 @@ from weaveipam.core.protocol.decisions import NameRecord
 from weaveipam.core.protocol.messages.identity import WitnessRequest
 from weaveipam.core.protocol.messages.names import NameAction, NameEntry, NameReply, NameRequest
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
+from weaveipam.core.replication.backlog import OVERDUE_S
 from weaveipam.core.state.name_store import DIGEST_RECORDS_MAX, NameStore
 
 ROUND_S = 6.0
@@ -25,15 +28,16 @@ REQUESTS = {
 
 def store_of(cluster: Cluster, name: str) -> NameStore:
     """The records that an elector stores."""
-    return cluster.running(name)._local.names
+    store: NameStore = cluster.running(name)._local.names
+    return store
 
 
-def contents(cluster: Cluster, name: str) -> list[object]:
+def contents(cluster: Cluster, name: str) -> list[Any]:
     """The allocations in an elector's records."""
     return [record.kept for record in store_of(cluster, name).all()]
 
 
-def sent(cluster: Cluster, kind: type) -> list:
+def sent(cluster: Cluster, kind: type) -> list[Any]:
     """The messages of one kind in `Cluster.sent`."""
     return [message for _, send in cluster.sent for message in messages(send) if isinstance(message, kind)]
 
@@ -50,6 +54,7 @@ def end(store: NameStore, record: NameRecord) -> None:
 
 def falsify(store: NameStore, record: NameRecord) -> None:
     """Replaces the record with one that looks newer."""
+    assert record.kept is not None
     store.store([replace(record, kept=record.kept._replace(ttl_s=5, changed=1 << 40))])
 
 
@@ -101,6 +106,23 @@ def test_a_new_owner_ends_a_record_whose_tombstone_was_never_sent(three: Cluster
     assert [contents(three, name) for name in "abc"] == [[], [], []]
 
 
+def test_a_record_is_confirmed_although_its_replies_were_lost() -> None:
+    """A standby that has stored a record has no difference, but the owner still needs its confirmation."""
+    two = Cluster()
+    two.form("a", pool("p", "10.0.0.0/24"))
+    two.add("b", join="a")
+    two.run(5)
+    two.lose(NameReply)
+    allocation = two.allocate("a", "", REQUESTS["ordinary"])
+    two.run(2)
+
+    two.lose()
+    two.run(OVERDUE_S)
+
+    assert two.answer("a", GetCheck()).problems == ()
+    assert two.running("a")._local.allocations.receipts.of(allocation).partner.name == "b"
+
+
 def test_a_delayed_record_does_not_replace_a_later_ttl(three: Cluster) -> None:
     """Two versions of one allocation have the same token, and the elector keeps the later one."""
     three.allocate("c", "", REQUESTS["ordinary"])
@@ -111,7 +133,7 @@ def test_a_delayed_record_does_not_replace_a_later_ttl(three: Cluster) -> None:
 
     store_of(three, "a").handle([NameEntry(1, NameAction.STORE, first)])
 
-    assert [record.kept.ttl_s for record in store_of(three, "a").all()] == [60]
+    assert [kept.ttl_s for kept in contents(three, "a")] == [60]
 
 
 def test_a_record_that_the_disk_lacks_reveals_a_rollback(three: Cluster) -> None:
@@ -129,7 +151,7 @@ def test_a_record_that_the_disk_lacks_reveals_a_rollback(three: Cluster) -> None
     three.run(10)
 
     (why,) = [dict(report.fields)["why"] for _, report in three.reports if report.event == "next-life"]
-    assert "an elector has a record" in why
+    assert "an elector has a record" in str(why)
     assert [each.addresses for each in three.answer("c", GetAllocations()).allocations] == [
         allocation.addresses
     ]

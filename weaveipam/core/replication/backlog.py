@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.wording import listed
@@ -29,7 +29,7 @@ class Backlog:
         """Whether some allocations are not replicated, because this daemon has more than `names_max`."""
 
     @property
-    def places(self) -> Iterable[Place]:
+    def places(self) -> Collection[Place]:
         """The places of the records that no other member has confirmed."""
         return self._pending.keys()
 

@@ -129,10 +129,10 @@ class Recall:
             allocation = local.allocations.at(RingId(request.network, request.address[0]), request.address[1])
         else:
             return None
+        name = released_name_place(request, () if allocation is None else (allocation,))
+        if name is not None and self._is_listed(name):
+            return _WHY_LISTED
         if allocation is None:
-            name = released_name_place(request, ())
-            if name is not None and self._is_listed(name):
-                return _WHY_LISTED
             may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
             if may_be_durable and not local.readiness.serving:
                 # Until it has heard from other members, a daemon cannot know whether its disk is new or

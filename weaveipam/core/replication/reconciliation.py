@@ -35,12 +35,12 @@ from weaveipam.core.protocol.effects import Step, TakeNewIdentity
 from weaveipam.core.protocol.messages.names import NameReply
 from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.values import RingId
+from weaveipam.core.replication.backlog import Backlog
 from weaveipam.core.replication.fingerprints import Fingerprints
 from weaveipam.core.replication.record_fetch import PAUSE_MAX, RANGES_MAX, RecordFetch, SendRequest
 from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.name_store import (
     DIGEST_RECORDS_MAX,
     NameList,
@@ -64,9 +64,9 @@ class Difference(NamedTuple):
     """A place at which a member does not store what the owner's disk calls for."""
 
     place: Place
-    record: NameRecord | None
+    record: NameRecord | None = None
     """The member's record, if it has one."""
-    tombstone: NameRecord | None
+    tombstone: NameRecord | None = None
     """The member's tombstone, if it has one."""
 
 
@@ -91,18 +91,18 @@ class Reconciliation:
     def __init__(
         self,
         local: LocalState,
-        membership: MembershipView,
         rng: Random,
         replica_set: ReplicaSet,
         fingerprints: Fingerprints,
+        backlog: Backlog,
         send: SendRequest,
         may_compare: Callable[[], bool],
     ) -> None:
         self._local = local
-        self._membership = membership
         self._rng = rng
         self._replica_set = replica_set
         self._fingerprints = fingerprints
+        self._backlog = backlog
         self._send = send
         self._may_compare = may_compare
         self._progress: dict[Peer, _Progress] = {}
@@ -130,7 +130,7 @@ class Reconciliation:
     def _begin_round(self, now: float) -> None:
         settings = self._local.settings
         queries = max((progress.replies for progress in self._progress.values()), default=1)
-        members = max(MEMBERS_ASSUMED_MIN, len(self._membership.alive()))
+        members = max(MEMBERS_ASSUMED_MIN, self._replica_set.cluster_size)
         pause_s = max(ROUND_PAUSE * settings.member_check_s, members * queries / QUERIES_PER_S)
         self._round_at = now + pause_s * self._rng.uniform(0.8, 1.0)
         self._progress = {
@@ -213,27 +213,41 @@ class Reconciliation:
         if fetch.awaited:
             return []
         progress.fetch = None
-        if member not in fetch.responses or not self._may_compare():
+        if member in fetch.unable or not self._may_compare():
             return []
-        return list(self._differences(fetch.ranges, fetch.responses[member]))
+        differences = {each.place: each for each in self._unconfirmed(member, fetch.ranges)}
+        if (pages := fetch.responses.get(member)) is not None:
+            differences |= {each.place: each for each in self._differences(fetch.ranges, pages)}
+        return [
+            difference
+            for place, difference in differences.items()
+            if self._local.has_received(*place) and not self._local.allocations.is_queued(place)
+        ]
 
     def _differences(
         self, ranges: Iterable[tuple[RingId, Range]], pages: Sequence[NameList]
     ) -> Iterator[Difference]:
         records = {record.place: record for page in pages for record in page.names}
         tombstones = {tombstone.place: tombstone for page in pages for tombstone in page.ended}
-        expected = {
+        expected = self._expected(ranges)
+        for place in dict.fromkeys((*expected, *records)):
+            record = records.get(place)
+            if record is None or expected.get(place) != fingerprint(record):
+                yield Difference(place, record, tombstones.get(place))
+
+    def _unconfirmed(self, member: Peer, ranges: Iterable[tuple[RingId, Range]]) -> list[Difference]:
+        """Returns the records that must be sent again for their receipts, because the replies were lost."""
+        if member == self._local.me or not self._backlog.places:
+            return []
+        return [Difference(place) for place in self._expected(ranges) if place in self._backlog.places]
+
+    def _expected(self, ranges: Iterable[tuple[RingId, Range]]) -> dict[Place, int]:
+        """Returns the fingerprints of the records that the disk calls for in some ranges."""
+        return {
             (ring, Range(address, address + 1)): value
             for ring, part in ranges
             for address, value in self._fingerprints.within(ring, part).items()
         }
-        for place in dict.fromkeys((*expected, *records)):
-            record = records.get(place)
-            is_equal = record is not None and expected.get(place) == fingerprint(record)
-            if not (is_equal or self._local.allocations.is_queued(place)) and self._local.has_received(
-                *place
-            ):
-                yield Difference(place, record, tombstones.get(place))
 
     def repair(self, difference: Difference, now: float) -> list[Step]:
         """Queues a place so that the disk's version replaces the member's, unless the member's is newer."""

@@ -4,14 +4,6 @@ Allocates this daemon's own addresses to keys, and releases them.
 Allocation has two steps. `take` removes addresses from the free space, and `add` records the allocation once
 all addresses of the request have been found. If only some are found, `put_back` returns them, so a request
 that partly fails allocates nothing.
-
-Two kinds of allocation need special treatment:
-
-- An allocation with a *sticky name* keeps its addresses after a release, for the next request with that name.
-  Until then the name is *idle*. The allocation also contains a hidden *name address*, whose owner is the only
-  daemon that may use the name (see `sticky_names`).
-- A *durable* allocation must survive the loss of its host, so the electors (voting members) store a record of
-  it (see `replicas`).
 """
 
 from __future__ import annotations

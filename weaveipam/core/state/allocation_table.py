@@ -4,15 +4,8 @@ This daemon's allocations, indexed by key and by address.
 The table knows nothing about ownership or free addresses. `LocalState` keeps it consistent with the free
 space.
 
-Terms used below:
-
-- A *name* is a sticky name or a cluster-wide key. The `addresses` of an allocation with a name end with a
-  hidden *name address*, which clients never see (see `sticky_names`).
-- A sticky name is *idle* while its addresses are set aside for it but no client uses them.
-- A *shared* allocation is used by several containers, each under its own key, such as the pods of a virtual
-  machine.
-- A *place* is the address under which the electors store their copy of an allocation (see `replicas`). The
-  table queues the places that have changed, and `Replicator` sends the changes to the electors.
+A *shared* allocation is used by several containers, each under its own key, such as the pods of a virtual
+machine. The table also queues the places whose records have changed, for `replication.replicator`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,8 @@
 """
 Defines which allocations are replicated to the electors, and under which address they are stored.
 
-The electors (voting members) store a *record* of each sticky name and cluster-wide key, under the hidden
-*name address* that stands for it (see `name_store`). A durable allocation without a name has the same kind of
-record, stored under one of its own addresses. In both cases, that address is the record's *place*.
-
-When a decision removes a member, another member, the *heir*, inherits the allocations in the removed member's
-records.
+A name's record is stored under its name address. That of a durable allocation without a name is stored under
+one of its own addresses. In both cases, that address is the record's *place*.
 """
 
 from __future__ import annotations

@@ -1,13 +1,4 @@
-"""
-Messages that replicate names and durable allocations to the electors (voting members).
-
-A *name* is a sticky name or a cluster-wide key, which has the same addresses at every daemon. One daemon, the
-name's *owner*, controls it. So that the name survives the loss of that daemon, the owner sends the electors a
-*record* when the name comes into use. When the name is released, the owner *ends* the record, and the
-electors replace it with a tombstone. Records and tombstones have a version, called a *token*.
-
-docs/design/safety.md explains the protocol.
-"""
+"""Messages that replicate names and durable allocations to the electors. See `core/replication`."""
 
 from __future__ import annotations
 

@@ -63,6 +63,11 @@ class ReplicaSet:
         """Whether the set has another member than this daemon."""
         return self.members != {self._local.me}
 
+    @property
+    def cluster_size(self) -> int:
+        """The number of running daemons, which all send their records to the same electors."""
+        return 1 + len(self._membership.alive())
+
     def is_running(self, member: Peer) -> bool:
         """Returns whether a member is this daemon, or appears to be running."""
         return member == self._local.me or is_present(member, self._membership)

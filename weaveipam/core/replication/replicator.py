@@ -67,14 +67,7 @@ class Replicator:
         self.names = NameClaims(membership, local, waiting, replica_set, self._outbox, self.backlog)
         self._nameless = NamelessRecords(local, replica_set, self._outbox, self.backlog, self._fingerprints)
         self._reconciliation = Reconciliation(
-            local,
-            membership,
-            rng,
-            replica_set,
-            self._fingerprints,
-            self.backlog,
-            self._send,
-            self._may_compare,
+            local, rng, replica_set, self._fingerprints, self.backlog, self._send, self._may_compare
         )
         self._not_owned: dict[Place, None] = {}
         """The places of local allocations that this daemon does not own yet. They are stored once it does."""

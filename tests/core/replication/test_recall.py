@@ -108,6 +108,7 @@ def test_a_snapshot_loses_to_newer_records_and_to_releases(three: Cluster) -> No
     assert held(three, "abc") == had
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_removed_first", [False, True])
 @pytest.mark.parametrize(
     ("before", "after"),
@@ -135,6 +136,28 @@ def test_a_snapshot_loses_to_the_later_state_of_its_allocation(
     three.run(30)
 
     assert three.answer("c", GetAllocations()).allocations == (latest,)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_removed_first", [False, True])
+def test_a_sticky_pod_in_a_snapshot_loses_to_a_later_key(three: Cluster, *, is_removed_first: bool) -> None:
+    """The pod's name was released after the snapshot, so it does not keep the address as an idle name."""
+    (address,) = three.allocate("c", "", Allocate("pod", sticky=True, name="db", at=1)).client_addresses
+    three.run(2)
+    snapshot = dict(three.hosts["c"].disk)
+    for key in ("pod", "name/db"):
+        free(three, "c", key)
+    want = Want(family=address.family, within=(address.range,))
+    three.allocate("c", "", Allocate("vm", durable=True, wants=(want,), at=100))
+    three.run(2)
+    if is_removed_first:
+        three.lose(NameRequest, of="c")
+    restore(three, "c", snapshot)
+    remove(three, "c", "a")
+    three.lose()
+    three.run(5)
+
+    assert held(three, "abc") == {"vm": (address,)}
 
 
 def test_an_unreplicated_ttl_wins_against_its_record(three: Cluster) -> None:

@@ -54,10 +54,10 @@ from weaveipam.core.state.sticky_names import name_record, own_record
 
 ROUND_PAUSE = 3
 """The pause between two rounds, in multiples of `member_check_s`."""
-QUERIES_PER_S = 20
-"""The rate at which the rounds of all members may query one elector. Beyond it, the pause is longer."""
-MEMBERS_ASSUMED_MIN = 10
-"""The fewest members that are assumed to share `QUERIES_PER_S`, which limits a single owner's rate too."""
+PAUSE_PER_MEMBER_S = 0.05
+"""The least pause per member of the cluster, so that an elector serves at most 20 owners per second."""
+PAUSE_PER_QUERY_S = 0.5
+"""The least pause per query of the last round, which limits the load from an owner with many records."""
 
 
 class Difference(NamedTuple):
@@ -130,8 +130,8 @@ class Reconciliation:
     def _begin_round(self, now: float) -> None:
         settings = self._local.settings
         queries = max((progress.replies for progress in self._progress.values()), default=1)
-        members = max(MEMBERS_ASSUMED_MIN, self._replica_set.cluster_size)
-        pause_s = max(ROUND_PAUSE * settings.member_check_s, members * queries / QUERIES_PER_S)
+        least_s = self._replica_set.cluster_size * PAUSE_PER_MEMBER_S + queries * PAUSE_PER_QUERY_S
+        pause_s = max(ROUND_PAUSE * settings.member_check_s, least_s)
         self._round_at = now + pause_s * self._rng.uniform(0.8, 1.0)
         self._progress = {
             member: self._progress.get(member)
@@ -256,12 +256,13 @@ class Reconciliation:
         if (latest := theirs or tombstone) is not None and latest.token > token:
             return []  # this daemon's ring is outdated, which gossip will reveal
         if own is None and theirs is not None:
-            if theirs.token == token and not is_name_place(place):
+            is_current = theirs.token == token and not is_name_place(place)
+            if is_current and theirs.origin == local.me.name:
                 # The write that releases such an allocation also raises the token, so it was not released.
                 text = describe_address_range(place[0].family, place[1])
                 return [TakeNewIdentity(f"an elector has a record of {text} that its own store lacks")]
             local.allocations.queue_for_replication(place, theirs.token)
-            return []
+            return local.restate(*place, now) if is_current else []
         local.allocations.queue_for_replication(place)
         is_ended = tombstone is not None and tombstone.token == token
         is_outranked = own is not None and theirs is not None and record_version(theirs) > record_version(own)

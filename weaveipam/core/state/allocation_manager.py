@@ -221,13 +221,18 @@ class AllocationManager:
         return tuple(allocation for allocation in expired if allocation is not None)
 
     def release(
-        self, allocations: Iterable[Allocation], now: float, ending: Ending = Ending.RELEASED
+        self,
+        allocations: Iterable[Allocation],
+        now: float,
+        ending: Ending = Ending.RELEASED,
+        *,
+        keeps_names: bool = True,
     ) -> list[Step]:
         """
         Releases allocations, and starts the cooldown of their addresses.
 
-        The addresses of a sticky name stay reserved for the name instead, unless another daemon now owns some
-        of them.
+        The addresses of a sticky name stay reserved for the name instead, unless `keeps_names` is false or
+        another daemon now owns some of them.
         """
         local = self._local
         steps: list[Step] = []
@@ -235,7 +240,7 @@ class AllocationManager:
         for allocation in allocations:
             local.changes.freed = True
             is_sticky = allocation.name and not (allocation.is_idle or allocation.cluster_wide)
-            if is_sticky and not local.foreign.includes(allocation):
+            if is_sticky and keeps_names and not local.foreign.includes(allocation):
                 idle_allocation = local.with_timestamp(allocation.as_idle(), now)
                 steps.append(self.move_to_key(allocation, idle_allocation, ending=ending))
             else:

@@ -125,7 +125,7 @@ def drop_outdated(
         if record_place(allocation) == newer:
             local.allocations.receipts.forget(allocation)
     return [
-        *AllocationManager(local).release(allocations, now, Ending.RELEASED),
+        *AllocationManager(local).release(allocations, now, Ending.RELEASED, keeps_names=False),
         *_report_outdated(allocations),
     ]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import socket
 import subprocess
 from ipaddress import ip_network
 
@@ -10,7 +11,7 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
-from weaveipam.routing.check.kube_proxy import kube_proxy_findings, pod_prefixes
+from weaveipam.routing.check.kube_proxy import HEALTH_PORT, flushed_findings, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.owners import read
 
 pytestmark = [
@@ -110,3 +111,20 @@ def test_a_manual_pool_counts_only_with_a_local_pod(segments: Segments) -> None:
     assert PODS[1:] == within(node, lambda: pod_prefixes(view, PODS))
     within(node, lambda: subprocess.run(["sh", "-ec", POD], check=True))
     assert PODS == within(node, lambda: pod_prefixes(view, PODS))
+
+
+def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) -> None:
+    """Only a running kube-proxy whose chains were emptied is reported, not one that has no chains."""
+
+    def kinds_after(script: str) -> list[str]:
+        subprocess.run(["sh", "-ec", script], check=True)
+        return [report.event for report in flushed_findings([4, 6])]
+
+    def flush() -> None:
+        with socket.create_server(("127.0.0.1", HEALTH_PORT)):
+            assert [] == kinds_after("true")
+            assert [] == kinds_after(f"{iptables('')} iptables -t nat -A PREROUTING -j KUBE-SERVICES")
+            assert ["kube-proxy-rules-flushed"] == kinds_after("iptables -t nat -F")
+        assert [] == kinds_after("true")
+
+    within(segments.add("a", 0, 1), flush)

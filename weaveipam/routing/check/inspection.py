@@ -27,7 +27,7 @@ from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
-from weaveipam.routing.check.kube_proxy import kube_proxy_findings, pod_prefixes
+from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.path_monitor import PathMonitor
@@ -166,6 +166,7 @@ class HostInspector:
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
         reports = [*diagnose(facts), *self._others()]
+        reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)

@@ -1,5 +1,5 @@
 """
-Detects whether kube-proxy masquerades connections from our pods to Services.
+Detects whether kube-proxy has lost its rules, or masquerades connections from our pods to Services.
 
 kube-proxy masquerades every client of a cluster IP that it does not recognize as a pod. Its `detectLocalMode`
 setting determines the criterion, which is called the *detector* here: a source CIDR or an interface name.
@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 import socket
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from ipaddress import ip_address, ip_network
 from typing import TypeAlias
@@ -35,6 +35,8 @@ Detector: TypeAlias = Prefix | str
 _MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
 _SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
 _TABLE = "kube-proxy"
+HEALTH_PORT = 10256
+"""The default port of kube-proxy's health endpoint."""
 _NOT_EQUAL, _NETWORK_HEADER = 1, 1
 """`NFT_CMP_NEQ` and `NFT_PAYLOAD_NETWORK_HEADER`."""
 _INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
@@ -68,6 +70,43 @@ def _is_recognized(prefix: Prefix, detector: Prefix) -> bool:
     if prefix[0] in detector and prefix[-1] in detector:
         return True
     return detector[0] in prefix and all(pod in detector for pod in _local_pods() if pod in prefix)
+
+
+def flushed_findings(versions: Iterable[int]) -> Iterator[Report]:
+    """
+    Yields a finding if the `nat` table of one of these IP versions was flushed while kube-proxy was running.
+
+    kube-proxy notices only that its chains were deleted, so it does not restore the rules of an emptied chain
+    until its next full synchronization.
+    """
+    if any(map(_is_flushed, versions)) and _is_running():
+        why = (
+            "kube-proxy's rules are missing from the nat table, as after iptables -t nat -F, so neither pods "
+            "nor outside clients reach Services through this node. kube-proxy can take an hour to notice. "
+            "Restart it on this node. With kubeadm: kubectl -n kube-system rollout restart daemonset "
+            "kube-proxy. With K3s or RKE2, restart the node's service"
+        )
+        yield Report.warning("kube-proxy-rules-flushed", why=why)
+
+
+def _is_flushed(version: int) -> bool:
+    """Returns whether the chain KUBE-SERVICES exists, although no incoming packet is sent to it."""
+    variants = in_use()
+
+    def rules(chain: str) -> Iterator[str]:
+        return (iptables.run(version, ["-t", "nat", "-S", chain]) or "" for iptables in variants)
+
+    with suppress(IptablesError):
+        incoming = "".join(rules("PREROUTING"))
+        return bool(incoming) and "-j KUBE-SERVICES" not in incoming and any(rules("KUBE-SERVICES"))
+    return False
+
+
+def _is_running() -> bool:
+    """Returns whether kube-proxy runs. Its empty chains may be left over after it was replaced."""
+    with suppress(OSError), socket.create_connection(("127.0.0.1", HEALTH_PORT), timeout=0.5):
+        return True
+    return False
 
 
 def kube_proxy_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:

@@ -11,7 +11,12 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
-from weaveipam.routing.check.kube_proxy import HEALTH_PORT, flushed_findings, kube_proxy_findings, pod_prefixes
+from weaveipam.routing.check.kube_proxy import (
+    HEALTH_PORT,
+    flushed_findings,
+    kube_proxy_findings,
+    pod_prefixes,
+)
 from weaveipam.routing.owners import read
 
 pytestmark = [

@@ -42,7 +42,7 @@ _NAMES = {
         old-network-not-found packets-lost large-packets-lost routes-stopped routes-refused kernel-refused
         pool-not-routed pool-overlaps nodes-unreachable node-address-in-pool address-not-announced
         cni-not-installed different-routes-mode different-routes-vni different-routes-port
-        firewall-drops-services service-address-conflict kube-proxy-rules-flushed
+        firewall-drops-services service-address-conflict service-address-filtered kube-proxy-rules-flushed
     """,
     Kind("network", "warning"): """
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection

@@ -23,6 +23,7 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.errors import REPORT_BUG
+from weaveipam.routing.check.anti_spoofing import anti_spoofing_findings
 from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
@@ -167,6 +168,8 @@ class HostInspector:
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
         reports = [*diagnose(facts), *self._others()]
         reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
+        if self._config.monitor_paths:
+            reports += anti_spoofing_findings(facts.announced, facts.nodes)
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)

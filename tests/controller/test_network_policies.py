@@ -43,7 +43,7 @@ async def test_policies_are_reported_until_a_program_enforces_them(
 
         async def found() -> list[Finding]:
             async with Client(from_kubeconfig([tmp_path / "node"])) as node:
-                return await policy_findings(node)
+                return await policy_findings(node, await node.get(DAEMON_SETS, DAEMON_SET, NAMESPACE))
 
         assert await found() == []
 
@@ -96,7 +96,12 @@ async def test_findings_during_a_migration(any_kubeconfig: Path) -> None:
 
         async def found() -> str:
             async with Client(own) as node:
-                return " ".join(finding.detail for finding in await policy_findings(node))
+                return " ".join(
+                    finding.detail
+                    for finding in await policy_findings(
+                        node, await node.get(DAEMON_SETS, DAEMON_SET, NAMESPACE)
+                    )
+                )
 
         async def patch_pods(name: str, spec: dict[str, object]) -> None:
             await admin.patch(DAEMON_SETS, name, {"spec": {"template": {"spec": spec}}}, NAMESPACE)

@@ -35,9 +35,13 @@ class Enforcement(NamedTuple):
 async def read_enforcement(client: Client, namespace: str) -> Enforcement:
     """Reads the enforcement state from weaveipam's DaemonSet. Raises the same errors as `Client`."""
     try:
-        daemon_set = await client.get(DAEMON_SETS, DAEMON_SET, namespace)
+        return enforcement_of(await client.get(DAEMON_SETS, DAEMON_SET, namespace))
     except NotFoundError:
         return Enforcement()
+
+
+def enforcement_of(daemon_set: Object) -> Enforcement:
+    """Returns the enforcement state that weaveipam's DaemonSet declares."""
     enforcer = (daemon_set["metadata"].get("annotations") or {}).get(ENFORCED_BY)
     migrating = is_migrating(daemon_set["spec"]["template"]["spec"])
     return Enforcement(not enforcer, enforcer == ENFORCER, migrating, daemon_set["status"]["numberReady"])

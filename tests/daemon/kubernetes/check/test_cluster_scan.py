@@ -93,6 +93,10 @@ class Site:
         except NotFoundError:
             await self.admin.create(LEASES, {"metadata": {"name": NAME}, "spec": spec}, NAMESPACE)
 
+    async def daemon_set(self) -> Object:
+        """The current DaemonSet."""
+        return await self.admin.get(DAEMON_SETS, DAEMON_SET, NAMESPACE)
+
     async def set_arguments(self, *arguments: str) -> None:
         """Sets the arguments of the DaemonSet's container."""
         spec = {"containers": [{"name": "weaveipam", "image": IMAGE, "args": arguments}]}
@@ -417,8 +421,22 @@ async def test_a_node_that_the_daemon_set_excludes(site: Site) -> None:
         await site.admin.patch(NODES, name, {"status": status}, part="status")
     assert [] == await site.scan_cluster()
 
-    (found,) = await nodes.excluded_findings(site.daemon, ONE.names, new_s=0.0)
+    (found,) = await nodes.excluded_findings(site.daemon, await site.daemon_set(), ONE.names, new_s=0.0)
     assert ("daemon-missing", ("tainted",)) == (found.kind, found.nodes)
+
+
+async def test_a_scan_reads_the_daemon_set_once(site: Site) -> None:
+    """All checks share one request for the DaemonSet."""
+    kinds = []
+
+    class RecordingClient(Client):
+        async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object:
+            kinds.append(kind)
+            return await super().get(kind, name, namespace)
+
+    async with RecordingClient(site.daemon.access) as client:
+        assert [] == await scan_cluster(client, None, ONE, PATIENCE_S)
+    assert 1 == kinds.count(DAEMON_SETS)
 
 
 SETUP = 'Failed to create pod sandbox: rpc error: failed to setup network for sandbox "0a1b": '
@@ -444,7 +462,7 @@ async def stuck_pods(site: Site, *names: str) -> list[sandboxes.StuckPod]:
     """Waits until exactly these pods are stuck, however new they are. The server's cache of pods can lag."""
     until = time.monotonic() + PATIENCE_S
     while True:
-        stuck = await sandboxes.read_stuck(site.daemon, failing_s=0.0)
+        stuck = await sandboxes.read_stuck(site.daemon, await site.daemon_set(), failing_s=0.0)
         if [f"{NAMESPACE}/{name}-a" for name in names] == [pod.name for pod in stuck]:
             return stuck
         assert time.monotonic() < until, stuck

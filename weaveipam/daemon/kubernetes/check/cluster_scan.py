@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Awaitable, Iterator
-from typing import NamedTuple, TypeVar
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 
 from weaveipam.core.protocol.findings import NO_ANSWER, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.values import Pool
@@ -19,13 +19,23 @@ from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, sandboxes, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, NAME, ControllerState, read_controller
+from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError, ApiUnreachableError, Client, ForbiddenError, UnauthorizedError
+from weaveipam.kube.client import (
+    DAEMON_SETS,
+    ApiError,
+    ApiUnreachableError,
+    Client,
+    ForbiddenError,
+    Object,
+    UnauthorizedError,
+)
 from weaveipam.kube.discovery import DAEMON_SET
 
 T = TypeVar("T")
+P = ParamSpec("P")
 
 UNCHECKED = "kubernetes-unchecked"
 KINDS = (
@@ -71,6 +81,7 @@ async def scan_cluster(
     Checks that fail or time out are reported together in one additional finding.
     """
     failures: dict[str, Exception] = {}
+    namespace = client.access.namespace
 
     async def run_check(name: str, check: Awaitable[T], default: T) -> T:
         try:
@@ -82,23 +93,36 @@ async def scan_cluster(
             failures[name] = error
         return default
 
+    async def with_daemons(
+        check: Callable[Concatenate[Client, Object | None, P], Awaitable[T]],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
+        # The checks share one read of the DaemonSet, which the timeout of one check must not cancel.
+        return await check(client, await asyncio.shield(daemons), *args, **kwargs)
+
     async with asyncio.TaskGroup() as group:
         start = group.create_task
+        daemons = start(
+            run_check("the DaemonSet", get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace), None)
+        )
         controller = start(run_check("the controller", read_controller(client), ControllerState()))
         pending = start(run_check("Services", services.read_pending(client), []))
         states = start(run_check("Nodes", nodes.read_nodes(client, members.unreachable), {}))
-        newcomers = start(run_check("Nodes", nodes.read_newcomers(client, members.names), nodes.Newcomers()))
-        excluded = start(run_check("Nodes", nodes.excluded_findings(client, members.names), []))
-        stuck = start(run_check("pods", sandboxes.read_stuck(client), []))
+        newcomers = start(
+            run_check("Nodes", with_daemons(nodes.read_newcomers, members.names), nodes.Newcomers())
+        )
+        excluded = start(run_check("Nodes", with_daemons(nodes.excluded_findings, members.names), []))
+        stuck = start(run_check("pods", with_daemons(sandboxes.read_stuck), []))
         others = (
             start(run_check("the key", objects.key_findings(client, keys), [])),
             start(run_check("the ConfigMap", objects.cluster_findings(client), [])),
             start(run_check("pools", objects.pool_findings(client), [])),
-            start(run_check("policies", enforcement.policy_findings(client), [])),
-            start(run_check("the migration", migration.migration_findings(client, members.pools), [])),
+            start(run_check("policies", with_daemons(enforcement.policy_findings), [])),
+            start(run_check("the migration", with_daemons(migration.migration_findings, members.pools), [])),
             start(run_check("Services", announcement_findings(client, announcing), [])),
         )
-    namespace, has_controller = client.access.namespace, not controller.result().cure
+    has_controller = not controller.result().cure
     node_findings = [
         *nodes.findings(
             members.unreachable, states.result(), newcomers.result(), namespace, has_controller=has_controller

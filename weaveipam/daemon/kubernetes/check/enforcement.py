@@ -21,10 +21,10 @@ _FLANNEL, _CALICO = "flannel.alpha.coreos.com/", "projectcalico.org/"
 """The prefixes of the Node annotations of Flannel and Calico. Canal sets both."""
 
 
-async def policy_findings(client: Client) -> list[Finding]:
+async def policy_findings(client: Client, daemons: Object | None) -> list[Finding]:
     """Returns at most one finding, which covers all NetworkPolicies that are not enforced."""
     namespace = client.access.namespace
-    enforcement = await policies.read_enforcement(client, namespace)
+    enforcement = policies.enforcement_of(daemons) if daemons else policies.Enforcement()
     if enforcement.is_ours:
         return await _enforcer_findings(client, enforcement)
     if not enforcement.is_missing:

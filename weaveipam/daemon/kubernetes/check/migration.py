@@ -7,9 +7,7 @@ from collections.abc import Collection
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
-from weaveipam.kube.client import DAEMON_SETS, NODES, PODS, Client, Object
-from weaveipam.kube.discovery import DAEMON_SET
+from weaveipam.kube.client import NODES, PODS, Client, Object
 from weaveipam.kube.migration import LABEL, is_migrating
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.pod_addresses import addresses_of
@@ -17,13 +15,14 @@ from weaveipam.kube.pod_addresses import addresses_of
 PENDING = "migration-pending"
 
 
-async def migration_findings(client: Client, pools: Collection[Pool]) -> list[Finding]:
+async def migration_findings(
+    client: Client, daemons: Object | None, pools: Collection[Pool]
+) -> list[Finding]:
     """
     Returns a finding while a migration has nodes or pods left to move. API client errors propagate.
 
     Nodes and pods are listed only if a migration is in progress.
     """
-    daemons = await get_or_none(client, DAEMON_SETS, DAEMON_SET, client.access.namespace)
     if daemons is None or not is_migrating(spec := daemons["spec"]["template"]["spec"]):
         return []
     selector = [f"{key}={value}" for key, value in (spec.get("nodeSelector") or {}).items()]

@@ -21,7 +21,7 @@ from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_ca
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, is_pod_network
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S, Phase, PodState, advice, read_pods
-from weaveipam.kube.client import DAEMON_SETS, NODES, Client, Object
+from weaveipam.kube.client import NODES, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET, Discovery
 from weaveipam.kube.node import OUT_OF_SERVICE, taints_of
 from weaveipam.kube.objects import condition_of
@@ -103,14 +103,13 @@ async def read_restarting(
     }
 
 
-async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
+async def read_newcomers(client: Client, daemons: Object | None, members: Collection[str]) -> Newcomers:
     """
     Returns the nodes whose daemons are not among `members`. API client errors propagate.
 
     The daemons are listed only if the DaemonSet has pods that are not ready.
     """
-    namespace = client.access.namespace
-    status = (await get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace) or {}).get("status") or {}
+    status = (daemons or {}).get("status") or {}
     desired_count = status.get("desiredNumberScheduled", 0)
     if status.get("numberReady", 0) >= desired_count:
         return Newcomers()
@@ -128,7 +127,7 @@ async def read_newcomers(client: Client, members: Collection[str]) -> Newcomers:
 
 
 async def excluded_findings(
-    client: Client, members: Collection[str], new_s: float = NEW_NODE_S
+    client: Client, daemons: Object | None, members: Collection[str], new_s: float = NEW_NODE_S
 ) -> list[Finding]:
     """
     Returns a finding if the DaemonSet excludes Nodes that have no pod network. API client errors propagate.
@@ -136,10 +135,8 @@ async def excluded_findings(
     The Nodes are listed only if there are more of them than the DaemonSet selects.
     """
     namespace = client.access.namespace
-    status = (await get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace) or {}).get("status") or {}
-    if await client.count(NODES) <= status.get("desiredNumberScheduled", 0) or not await is_pod_network(
-        client
-    ):
+    status = (daemons or {}).get("status") or {}
+    if not is_pod_network(daemons) or await client.count(NODES) <= status.get("desiredNumberScheduled", 0):
         return []
     listing = await client.listing(
         NODES, labels="kubernetes.io/os=linux", keep=partial(_if_without_network, new_s)

@@ -6,8 +6,7 @@ import math
 import time
 from datetime import datetime
 
-from weaveipam.kube.client import DAEMON_SETS, Client, Kind, NotFoundError, Object
-from weaveipam.kube.discovery import DAEMON_SET
+from weaveipam.kube.client import Client, Kind, NotFoundError, Object
 from weaveipam.kube.migration import is_migrating
 
 
@@ -19,9 +18,8 @@ async def get_or_none(client: Client, kind: Kind, name: str, namespace: str | No
         return None
 
 
-async def is_pod_network(client: Client) -> bool:
-    """Returns whether weaveipam is the cluster's only pod network. API client errors propagate."""
-    daemons = await get_or_none(client, DAEMON_SETS, DAEMON_SET, client.access.namespace)
+def is_pod_network(daemons: Object | None) -> bool:
+    """Returns whether weaveipam, whose DaemonSet is `daemons`, is the cluster's only pod network."""
     spec = daemons["spec"]["template"]["spec"] if daemons else {"containers": ()}
     installs = any("--install-cni" in (container.get("args") or ()) for container in spec["containers"])
     return installs and not is_migrating(spec)

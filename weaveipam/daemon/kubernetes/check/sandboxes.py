@@ -61,7 +61,7 @@ class _Event(NamedTuple):
     message: str
 
 
-async def read_stuck(client: Client, failing_s: float = FAILING_S) -> list[StuckPod]:
+async def read_stuck(client: Client, daemons: Object | None, failing_s: float = FAILING_S) -> list[StuckPod]:
     """Returns the pods that have been failing for `failing_s`, sorted. API client errors propagate."""
     listing = await client.listing(PODS, fields=_WITHOUT_ADDRESS, keep=_if_waiting, since=ANY_VERSION)
     waiting = sorted(
@@ -77,7 +77,7 @@ async def read_stuck(client: Client, failing_s: float = FAILING_S) -> list[Stuck
     ):
         for item in page.items:
             events.setdefault(item["uid"], []).append(item["event"])
-    relevant = _ANY_NETWORK if await is_pod_network(client) else _OUR_NETWORK
+    relevant = _ANY_NETWORK if is_pod_network(daemons) else _OUR_NETWORK
     return sorted(
         StuckPod(f"{pod['namespace']}/{pod['name']}", pod["node"], message)
         for pod in waiting

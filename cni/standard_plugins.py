@@ -7,6 +7,7 @@ later runs can upgrade or remove our copies without ever touching a plugin that 
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -36,7 +37,8 @@ def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = 
     plugin_paths: dict[str, Path] = {}
     missing: list[str] = []
     for name in names:
-        if (bin_dir / name).exists() and name not in ours:
+        # K3s and MicroK8s install symbolic links, whose targets are not mounted in our container.
+        if os.path.lexists(bin_dir / name) and name not in ours:
             continue
         present = [source / name for source in sources if (source / name).is_file()]
         if present:

@@ -45,6 +45,14 @@ def test_missing_plugins_are_copied(source: Path, target: Path) -> None:
     assert (target / "ptp").read_text() == "mine"
 
 
+def test_a_link_to_another_plugin_stays(source: Path, target: Path) -> None:
+    """A symbolic link counts as a plugin, even if its target is not visible to this process."""
+    (target / "ptp").symlink_to(target / "not-mounted" / "cni")
+
+    assert copy(target, source) == [target / "loopback"]
+    assert (target / "ptp").is_symlink()
+
+
 def test_copies_are_renewed(source: Path, target: Path) -> None:
     """Copies are updated, unless they were replaced by hand or have no source."""
     copy(target, source)

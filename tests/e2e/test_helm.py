@@ -221,7 +221,8 @@ def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -
     user.run(f"{daemons} | kubectl create -f -")
 
     assert "Calico still runs" in user.run(f"{INSTALL} --set distribution=microk8s", fails=True)
-    user.run(f"{INSTALL} --set 'distribution=microk8s,podNetwork.ranges={{10.8.0.0/16}}'")
+    notes = user.run(f"{INSTALL} --set 'distribution=microk8s,podNetwork.ranges={{10.8.0.0/16}}'")
+    assert "no-cert-reissue" in notes
 
 
 def test_an_adoption_drops_no_setting(user: Administrator) -> None:

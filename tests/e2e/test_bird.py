@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -69,7 +70,11 @@ def bird(namespace: str | None, text: str, file: Path) -> Iterator[None]:
 
 
 def test_routes_come_and_go(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """The router has routes for exactly the Service addresses, and reaches them only by those routes."""
+    """
+    The router has routes for exactly the Service addresses, and reaches them only by those routes.
+
+    The BGP port of the node stays free for Calico.
+    """
     directory = tmp_path_factory.mktemp("bird")
     with (
         AnnouncingCluster(directory, own_api_server.kubeconfig, 1, "test") as cluster,
@@ -89,6 +94,7 @@ def test_routes_come_and_go(own_api_server: ApiServer, tmp_path_factory: pytest.
         cluster.wait(lambda: learned() == set(ADDRESSES), "the router has exactly these routes")
         for address in ADDRESSES:
             assert cluster.wait(partial(cluster.reach, address), f"{address} answers") == "node-1"
+        within(cluster.lab.place("node-1").namespace, lambda: socket.create_server(("", 179)).close())
 
         cluster.administer(lambda client: client.delete(SERVICES, "far", "default"))
         cluster.wait(lambda: not learned(), "the routes are gone")

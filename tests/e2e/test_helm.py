@@ -225,6 +225,18 @@ def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -
     assert "no-cert-reissue" in notes
 
 
+def test_a_migration_needs_a_safe_method_of_calico(user: Administrator) -> None:
+    """The chart rejects a migration while Calico would detect the tunnel's address as the node's."""
+    daemons = "sed s/weaveipam-uninstall/calico-node/ deploy/kubernetes/uninstall/daemonset.yaml"
+    set_env = "kubectl -n kube-system set env daemonset/calico-node"
+    user.run(f"{daemons} | kubectl create -f - && {set_env} IP=autodetect")
+    install = f"{INSTALL} --set 'podNetwork.migration=true,podNetwork.ranges={{10.245.0.0/16}}'"
+
+    assert "first-found" in user.run(install, fails=True)
+    user.run(f"{set_env} IP_AUTODETECTION_METHOD=kubernetes-internal-ip")
+    user.run(install)
+
+
 def test_an_adoption_drops_no_setting(user: Administrator) -> None:
     """An adoption fails and names the missing values. With those values, it adopts all parts and CRDs."""
     user.run(r"sed -i -E 's/^# (components:|  - ..\/keys)/\1/' deploy/presets/own/kustomization.yaml")

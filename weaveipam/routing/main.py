@@ -32,6 +32,7 @@ from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.owners import OwnersWatch
 from weaveipam.routing.pod_routes import PodRoutes
+from weaveipam.routing.services.calico import tunnel_reports
 from weaveipam.routing.services.loop import Announcer
 from weaveipam.routing.state import State, StateFile
 from weaveipam.routing.tunnel_addresses import TunnelAddresses
@@ -103,10 +104,12 @@ class RoutesLoop:
         self._route_rounds = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
         self._pods = PodRoutes(config.socket, log)
-        self._inspector = HostInspector(
-            config, log, self._repair, lambda: [*findings(), *self._pods.findings(time.monotonic())]
-        )
+        self._inspector = HostInspector(config, log, self._repair, lambda: [*findings(), *self._findings()])
         self._ended = False
+
+    def _findings(self) -> list[Report]:
+        tunnel = tunnel_reports(self._announcer.calico, self._tunnel_addresses.addresses.values())
+        return [*self._pods.findings(time.monotonic()), *tunnel]
 
     def wake(self) -> None:
         """Makes the loop reconcile immediately. Safe to call from any thread, and from a signal handler."""

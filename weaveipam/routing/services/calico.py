@@ -1,5 +1,5 @@
 """
-Predicts whether Calico's IP autodetection could choose a Service address as the node's address.
+Predicts whether Calico's IP autodetection could choose a Service or tunnel address as the node's address.
 
 Calico repeats the detection every minute, and moves its tunnels and BGP sessions to the result. Most methods
 take the first matching address of the newest matching interface, even if that address is deprecated. This
@@ -15,7 +15,7 @@ from ipaddress import IPv4Address, ip_address, ip_network
 from typing import Any, NamedTuple
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import Address
+from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.services.addresses import HostAddresses
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.interfaces import IPVS_DEVICE
@@ -165,10 +165,30 @@ def risk_report(address: Address, usual: str, device: str) -> Report:
     return Report.warning("calico-autodetection", address=str(address), why=why)
 
 
+def tunnel_reports(detections: Iterable[Detection], addresses: Collection[Address]) -> list[Report]:
+    """Returns a warning for each of the tunnel's `addresses` that a running calico-node could choose."""
+    running = [detection for detection in detections if detection.method]
+    return [
+        Report.warning(
+            "calico-autodetection",
+            address=str(address),
+            why=f"{_RISK} on {TUNNEL_DEVICE}. {_advice(address.version)}",
+        )
+        for address in addresses
+        if any(method.could_choose(Candidate(address, TUNNEL_DEVICE, _NEWEST), ()) for method in running)
+    ]
+
+
 def _advice(version: int) -> str:
-    """Returns advice on the Calico setting that makes all Service addresses of an IP version safe."""
+    """Returns advice on the Calico setting that makes all our addresses of an IP version safe."""
     variable = {4: "IP_AUTODETECTION_METHOD", 6: "IP6_AUTODETECTION_METHOD"}[version]
-    return (
-        f"Set {variable}=kubernetes-internal-ip on calico-node, or with the Tigera operator "
-        f"nodeAddressAutodetectionV{version}.kubernetes=NodeInternalIP"
+    # The operator rejects two methods, so the patch replaces the whole object, including `firstFound`.
+    path = f"/spec/calicoNetwork/nodeAddressAutodetectionV{version}"
+    patch = f'[{{"op":"add","path":"{path}","value":{{"kubernetes":"NodeInternalIP"}}}}]'
+    advice = (
+        f"Set {variable}=kubernetes-internal-ip on calico-node, or with the Tigera operator run "
+        f"`kubectl patch installations.operator.tigera.io default --type json -p '{patch}'`"
     )
+    if variable.startswith("IP6"):
+        advice += ". Before that, give each kubelet an IPv6 address in --node-ip"
+    return advice

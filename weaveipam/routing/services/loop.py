@@ -34,7 +34,7 @@ from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder
-from weaveipam.routing.services.calico import detections_in
+from weaveipam.routing.services.calico import Detection, detections_in
 from weaveipam.routing.services.choice import Choices, next_since, targets_in
 from weaveipam.routing.services.handover import Handovers
 from weaveipam.routing.services.node_probe import NodeProbes, Target
@@ -117,6 +117,11 @@ class Announcer:
         An address that moves here is not added until it appears here, because its open connections would be
         reset.
         """
+
+    @property
+    def calico(self) -> list[Detection]:
+        """Calico's autodetection settings for this host, as the daemon last reported them."""
+        return detections_in(self._response)
 
     def start(self) -> None:
         """
@@ -251,8 +256,8 @@ class Announcer:
             for address in without_rules
             if address not in held
         }
-        calico = detections_in(self._response)
-        due_at = holder.reconcile(ChainMap(held_back, choices), {*self._changed, *held_back}, now, calico)
+        changed = {*self._changed, *held_back}
+        due_at = holder.reconcile(ChainMap(held_back, choices), changed, now, self.calico)
         self._changed = set(held_back)
         return min(due_at, now + _RULES_POLL_S) if held_back else due_at
 

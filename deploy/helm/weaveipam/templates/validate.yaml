@@ -156,4 +156,16 @@
       "Calico still runs, and would allocate the same addresses as weaveipam. "
       "Remove it as the manual says for MicroK8s, or choose other addresses in podNetwork.ranges") }}
   {{- end }}
+  {{- range and $values.enabled $network.migration | ternary (list "kube-system" "calico-system") list }}
+    {{- with lookup "apps/v1" "DaemonSet" . "calico-node" }}
+      {{- $env := dict }}
+      {{- range (first .spec.template.spec.containers).env }}{{ $_ := set $env .name .value }}{{ end }}
+      {{- $method := get $env "IP_AUTODETECTION_METHOD" | default "first-found" }}
+      {{- if and (eq (get $env "IP" | toString) "autodetect") (eq $method "first-found") }}
+        {{- fail (print
+          "Calico detects node addresses with first-found, so it would take the tunnel's address. "
+          "Change its method first, as docs/services/announcing.md#run-beside-calico describes") }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
 {{- end }}

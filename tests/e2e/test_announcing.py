@@ -15,6 +15,7 @@ from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, Announcing
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.installation import ACCOUNT, NAMESPACE
+from weaveipam.client.documents import is_outage
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, read_snapshot
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 from weaveipam.kube.client import NODES, PODS, Client
@@ -97,6 +98,28 @@ def test_another_node_takes_over(cluster: AnnouncingCluster) -> None:
         assert cluster.reach(address, OTHER_PORT) is None
     own = f"172.30.0.{NAMES.index(holder) + 1}"
     cluster.wait(lambda: cluster.reach(own, OTHER_PORT), "the port answers at the node's own address")
+
+
+@pytest.mark.slow
+def test_a_leftover_address_is_reported(cluster: AnnouncingCluster) -> None:
+    """Other nodes and `check` name the command that removes a leftover, and the address is then announced."""
+    cluster.ip("node-2", "address", "add", f"{V4}/32", "dev", "eth0")
+    cluster.allow(RIGHTS)
+    cluster.start(*NAMES)
+    remedy, daemon = f"ip address del {V4}/32 dev eth0", cluster.daemons["node-1"]
+
+    def outages() -> str:
+        entries = daemon.ask("GET", "/v1/announcements")["addresses"]
+        return "".join(entry["why"] for entry in entries if is_outage(entry))
+
+    def check() -> str:
+        words = ("--socket", daemon.socket, "check", "--all", "-o", "json")
+        return within(daemon.plan.place.namespace, lambda: forks.run(*words)).stdout
+
+    cluster.wait(lambda: remedy in outages(), "the outage, which the controller reports, has the command")
+    cluster.wait(lambda: remedy in check(), "a finding has the command")
+    cluster.ip("node-2", *remedy.split()[1:])
+    settled(cluster, V4)
 
 
 @pytest.mark.slow

@@ -573,6 +573,32 @@ def test_wrong_options(key: str, value: object) -> None:
         load_routes({"pools": ("pods",), key: value}, {}, None)
 
 
+@pytest.mark.parametrize("prefix", [f"{V4}/32", f"{V6}/128"])
+def test_a_leftover_is_reported_until_it_is_removed(node: Node, prefix: str) -> None:
+    """An address that kube-vip has left is a failure, which the printed command ends."""
+    ip(node.namespace, f"address add {prefix} dev eth0 preferred_lft 0")
+    choice = local(prefix.partition("/")[0])._replace(here=False, device=None, is_own=True)
+    node.reconcile(choice)
+    node.reconcile(choice, now=1)
+    (why,) = node.read_profile().failures.values()
+
+    ip(node.namespace, why.split("`")[1].removeprefix("ip "))
+
+    node.reconcile(choice, now=2)
+    assert not node.read_profile().failures
+    assert not node.reports.standing()
+
+
+def test_real_addresses_are_no_leftovers(node: Node) -> None:
+    """A Service may use a node's address with a subnet, from DHCPv6, or alone on its interface."""
+    ip(node.namespace, f"address add {V6}/128 dev eth0 valid_lft 600 preferred_lft 600")
+    ip(node.namespace, f"address add {FAR}/32 dev lo")
+
+    node.reconcile(*(local(text)._replace(here=False, device=None) for text in ("172.30.0.1", V6, FAR)))
+
+    assert not node.read_profile().failures
+
+
 def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
     """The ports of a Service are filtered although kube-proxy has put its address on the node."""
     ip(host, "link add kube-ipvs0 type bridge")

@@ -35,6 +35,7 @@ from weaveipam.routing.services.addresses import (
     add_request,
     ensure_dummy,
     read_host_addresses,
+    read_leftovers,
     remove_request,
 )
 from weaveipam.routing.services.calico import CalicoGuard, Detection, addresses_in, refusal, risk_report
@@ -73,6 +74,10 @@ host.
 _TAKEN_BY_KUBELET = (
     "the kubelet has mistaken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
     "machine.kubelet.nodeIP.validSubnets without the pool. Then restart the weaveipam pod of this node"
+)
+_LEFT_OVER = (
+    "another program, such as kube-vip, has put it on {device}, so weaveipam cannot fail it over. Once that "
+    "program no longer manages it, run `ip address del {address} dev {device}` on that node"
 )
 
 
@@ -246,7 +251,12 @@ class AddressHolder:
         for address in held - self.own:
             if address in by_address and by_address[address].is_own:
                 self._failures[address] = math.inf, _TAKEN_BY_KUBELET
-        targets = self._choose_targets(self._choose_devices(by_address.values()), now)
+        devices = self._choose_devices(by_address.values())
+        for interface, device in read_leftovers(self._netlink, self._host_addresses.own, by_address):
+            # The failure expires immediately, so each reconciliation looks for the address again.
+            why = _LEFT_OVER.format(address=interface, device=socket.if_indextoname(device))
+            self._failures.setdefault(interface.ip, (now, why))
+        targets = self._choose_targets(devices, now)
         actions = self._probe(targets, by_address, now)
         desired = {
             target: choice

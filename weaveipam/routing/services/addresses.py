@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from ipaddress import IPv4Interface
 from typing import NamedTuple
 
@@ -27,10 +27,11 @@ from weaveipam.routing.underlay import (
     address_request,
     decode_address,
     is_service_address,
+    read_addresses,
 )
 
 _CACHEINFO = 6
-_NO_DAD, _TENTATIVE, _NO_PREFIX_ROUTE = 0x02, 0x40, 0x200
+_NO_DAD, _TENTATIVE, _PERMANENT, _NO_PREFIX_ROUTE = 0x02, 0x40, 0x80, 0x200
 _LIFETIMES = struct.Struct("=II8x")
 """`ifa_cacheinfo`: the preferred and valid lifetimes in seconds."""
 _UP, _NO_ARP = 0x1, 0x80
@@ -154,6 +155,33 @@ def read_host_addresses(netlink: Netlink) -> HostAddresses:
             left_s, is_usable, bool(neighbours) and neighbours[0][0] >= position
         )
     return result
+
+
+def read_leftovers(
+    netlink: Netlink, own: Sequence[DeviceAddress], addresses: Container[Address]
+) -> list[DeviceAddress]:
+    """
+    Returns those of the host's `own` addresses that are in `addresses`, and look like a virtual IP.
+
+    kube-vip adds a permanent /32 or /128 to an interface that has a subnet. A node's real address either has
+    the subnet's prefix, or is alone on its interface, or expires because it comes from DHCPv6.
+
+    Raises:
+        OSError: the kernel rejects the request.
+    """
+    with_subnet = {
+        (device, interface.version) for interface, device in own if interface.network.num_addresses > 1
+    }
+    suspects = [
+        single
+        for single in own
+        if single.interface.ip in addresses and single.interface.network.num_addresses == 1
+        if (single.device, single.interface.version) in with_subnet
+    ]
+    if not suspects:
+        return []
+    permanent = read_addresses(netlink, lambda entry: bool(IFADDR.unpack_from(entry)[2] & _PERMANENT))
+    return [assigned for assigned in suspects if assigned in permanent]
 
 
 def add_request(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) -> Request:

@@ -310,9 +310,12 @@ class NodeElection:
             announced.address, names, mode, announced.length, announced.skips_dad, _combined_ports(services)
         )
         owner = self._owners.get(choice.address)
-        # A node reports a failure if its kubelet has taken a Service address as the node's own.
+        # A node reports a failure if the address is not really its own, because its kubelet has taken a
+        # Service address, or because another load balancer has left the address there.
         if owner and address not in self._failures:
             return self._choose_for_node_address(choice._replace(owner=owner), owner, services)
+        if owner and (failure := self._failures[address].get(owner)):
+            return choice._replace(why=f"on {owner}, {failure}", reason="AddressInUse", owner=owner)
         role = f"the address of the node {owner}" if owner else self._roles.get(address)
         if role:
             return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)

@@ -11,7 +11,7 @@ import pytest
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts import forks
-from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.installation import ACCOUNT, NAMESPACE
@@ -51,6 +51,13 @@ def command(cluster: AnnouncingCluster, name: str, *words: str) -> str:
     ran = within(daemon.plan.place.namespace, lambda: forks.run("--socket", daemon.socket, *words))
     ran.check_returncode()
     return ran.stdout
+
+
+def check(cluster: AnnouncingCluster) -> str:
+    """The findings of all nodes, as JSON."""
+    daemon = cluster.daemons["node-1"]
+    words = ("--socket", daemon.socket, "check", "--all", "-o", "json")
+    return within(daemon.plan.place.namespace, lambda: forks.run(*words)).stdout
 
 
 def settled(cluster: AnnouncingCluster, address: str, names: tuple[str, ...] = NAMES) -> str:
@@ -112,14 +119,27 @@ def test_a_leftover_address_is_reported(cluster: AnnouncingCluster) -> None:
         entries = daemon.ask("GET", "/v1/announcements")["addresses"]
         return "".join(entry["why"] for entry in entries if is_outage(entry))
 
-    def check() -> str:
-        words = ("--socket", daemon.socket, "check", "--all", "-o", "json")
-        return within(daemon.plan.place.namespace, lambda: forks.run(*words)).stdout
-
     cluster.wait(lambda: remedy in outages(), "the outage, which the controller reports, has the command")
-    cluster.wait(lambda: remedy in check(), "a finding has the command")
+    cluster.wait(lambda: remedy in check(cluster), "a finding has the command")
     cluster.ip("node-2", *remedy.split()[1:])
     settled(cluster, V4)
+
+
+@pytest.mark.slow
+def test_a_host_port_of_crio_is_reported(cluster: AnnouncingCluster) -> None:
+    """`check` names a pod whose host port is a port of a Service address on its node, until it is deleted."""
+    cluster.allow(RIGHTS)
+    cluster.start(*NAMES)
+    container = {"name": "main", "image": "none", "ports": [{"containerPort": PORT, "hostPort": PORT}]}
+    spec = {"nodeName": settled(cluster, V4), "serviceAccountName": ACCOUNT, "containers": [container]}
+    pod = {"metadata": {"name": "ingress"}, "spec": {**spec, "terminationGracePeriodSeconds": 0}}
+    change = {"status": {"containerStatuses": [{"name": "main", "containerID": "cri-o://1"}]}}
+    cluster.administer(lambda client: client.create(PODS, pod, NAMESPACE))
+    cluster.administer(lambda client: client.patch(PODS, "ingress", change, NAMESPACE, part="status"))
+
+    cluster.wait(lambda: f"Service default/web at {V4}" in check(cluster), "the conflict is reported")
+    cluster.administer(lambda client: client.delete(PODS, "ingress", NAMESPACE))
+    cluster.wait(lambda: "host-port-conflict" not in check(cluster), "the finding is gone")
 
 
 @pytest.mark.slow

@@ -46,7 +46,7 @@ _NAMES = {
     """,
     Kind("network", "warning"): """
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
-        not-probed
+        not-probed host-port-conflict
     """,
     Kind("kubernetes", "critical"): """
         controller-down service-pending service-unannounced object-unserved daemon-missing key-missing

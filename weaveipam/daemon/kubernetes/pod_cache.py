@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.kubernetes.services import calico
+from weaveipam.daemon.kubernetes.services import calico, host_ports
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
     NAMESPACES,
@@ -215,6 +215,10 @@ class PodCache:
             return None
         return [variables for _, variables in sorted(self._calico.items())]
 
+    def crio_ports(self) -> dict[str, Key]:
+        """Returns the pod that has each host port that CRI-O has opened on all addresses of this node."""
+        return {port: key for key, item in self._pods.objects.items() for port in item["crio_ports"]}
+
     async def list_pods(self) -> tuple[Pod, ...]:
         """
         Lists the node's pods from the API server, bypassing the cache.
@@ -377,6 +381,7 @@ def _reduce_object(item: Object) -> Object:
         "is_ready": condition_of(item, "Ready").get("status") == "True"
         and "deletionTimestamp" not in metadata,
         "calico": calico.environment_of(item),
+        "crio_ports": host_ports.crio_ports_of(item),
     }
 
 

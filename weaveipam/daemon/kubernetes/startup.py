@@ -32,6 +32,7 @@ from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.services.host_ports import host_port_conflicts
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
@@ -108,7 +109,10 @@ async def start_kubernetes(
     run_in_background(stack, services.follow(), "services of kubernetes")
 
     def findings() -> list[Problem]:
-        return addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
+        problems = addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
+        if ports := pods.crio_ports():
+            problems += host_port_conflicts(config.name, ports, services.held())
+        return problems
 
     def tasks() -> dict[str, Work]:
         return {

@@ -109,6 +109,10 @@ class ElectionLoop:
         """Returns the state of the announcements, for `weaveipam check`."""
         return AnnouncementState(self._outages.lasting(time.monotonic()), self._services.is_forbidden)
 
+    def held(self) -> list[tuple[str, AnnouncedService]]:
+        """Returns the Service addresses on this node, each with each of its Services."""
+        return self._state.results.held()
+
     def wake(self) -> None:
         """Schedules an election. Call it when `reported`, `is_ready`, `is_cordoned` or `calico` changes."""
         self._due.set()

@@ -119,6 +119,12 @@ class ElectionResults:
         """Returns whether a Service has an address. It is safe to call from another thread."""
         return address in self._users
 
+    def held(self) -> list[tuple[str, AnnouncedService]]:
+        """Returns this node's addresses, each with each of its Services. Another thread may call it."""
+        choices = [result.choice for result in [*self._results.values()] if result.choice.here]
+        pairs = ((choice.address, self.services.get(name)) for choice in choices for name in choice.services)
+        return [(address, service) for address, service in pairs if service]
+
     def watched(self) -> list[WatchedLink]:
         """Returns the links of other hosts that this node probes."""
         return self.election.watched(self._chosen.keys(), self._fast)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
+import textwrap
 from dataclasses import replace
 from pathlib import Path
 
@@ -33,7 +34,8 @@ def examples(kind: str) -> list[Object]:
     docs = DEPLOY.parent / "docs"
     pages = [docs / "services.md", *sorted((docs / "services").glob("*.md"))]
     blocks = re.findall(r"```yaml\n(.*?)```", "".join(page.read_text() for page in pages), re.DOTALL)
-    return [item for block in blocks for item in yaml.safe_load_all(block) if item.get("kind") == kind]
+    items = (item for block in blocks for item in yaml.safe_load_all(textwrap.dedent(block)))
+    return [item for item in items if item.get("kind") == kind]
 
 
 async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:

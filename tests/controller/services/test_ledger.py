@@ -5,21 +5,20 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.processes import WEAVEIPAM, HttpError
+from simulations.testbeds.hosts.processes import HttpError
 from simulations.testbeds.installation import NAMESPACE
 from support.balancing import addresses_of
 from support.manager import managing
 from support.mutation import Mutation
 from support.pledging import ADDRESSES, POOL, Lan, pledging
-from support.releases import RELEASE_0_5, check_out
+from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
@@ -213,20 +212,6 @@ async def test_the_pledge_of_a_former_member_is_removed(any_kubeconfig: Path, tm
         assert of_members == await lan.ledger()
 
 
-@contextmanager
-def controller_of(sources: Path, lan: Lan, kubeconfig: Path) -> Iterator[None]:
-    """Runs the controller of an earlier release on the first daemon's node."""
-    daemon = lan.daemons[0]
-    command = ["env", "-C", str(sources), f"KUBECONFIG={kubeconfig}", *WEAVEIPAM, "controller"]
-    options = ["--namespace", NAMESPACE, "--socket", str(daemon.socket), "--no-pod-network"]
-    process = daemon.launch([*command, *options], daemon.log.with_name("controller.log"))
-    try:
-        yield
-    finally:
-        process.terminate()
-        process.wait()
-
-
 async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiServer, tmp_path: Path) -> None:
     """The entries and pledges of 0.5.0 still count, and 0.5.0 respects the entries of this release."""
     previous = check_out(RELEASE_0_5, tmp_path / "previous", "weaveipam", "ring", "cni")
@@ -251,7 +236,7 @@ async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiSer
         await lan.until_pledged(WIDER)
         first, second, third, *_ = lan.owned_by(lost, [f"192.0.2.{last}" for last in range(10, 30)])
         lost.kill()
-        with controller_of(previous, lan, own_api_server.kubeconfig):
+        with controller_of(previous, running[0], own_api_server.kubeconfig):
             await assign("before", first)
         before = await lan.ledger()
 
@@ -269,7 +254,7 @@ async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiSer
 
         await cluster.stop()
         install(previous)
-        with controller_of(previous, lan, own_api_server.kubeconfig):
+        with controller_of(previous, running[0], own_api_server.kubeconfig):
             await assign("rolled-back", third)
             assert [first, second, third] == (await lan.ledger()).unrecorded
             assert "while a node was down" in running[1].allocate("vm", second)

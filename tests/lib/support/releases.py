@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
+from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon
 
 LATE_0_1 = "94d593c8"
 """The commit of late 0.1.0."""
@@ -30,3 +34,16 @@ def check_out(commit: str, directory: Path, *paths: str) -> Path:
     directory.mkdir()
     subprocess.run(["tar", "--extract", "--directory", directory], input=done.stdout, check=True)
     return directory
+
+
+@contextmanager
+def controller_of(sources: Path, daemon: Daemon, kubeconfig: Path) -> Iterator[None]:
+    """Runs the controller of an earlier release on a daemon's node."""
+    command = ["env", "-C", str(sources), f"KUBECONFIG={kubeconfig}", *WEAVEIPAM, "controller"]
+    options = ["--namespace", "kube-system", "--socket", str(daemon.socket), "--no-pod-network"]
+    process = daemon.launch([*command, *options], daemon.log.with_name("controller.log"))
+    try:
+        yield
+    finally:
+        process.terminate()
+        process.wait()

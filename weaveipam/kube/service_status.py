@@ -31,6 +31,10 @@ ANNOTATION = "weaveipam.io/announce-as"
 """An annotation with a copy of that message. Backups keep it, so a restored Service regains its addresses."""
 ANNOUNCERS = "weaveipam.io/AnnounceFrom"
 """The condition whose message lists the `Announcers`, if the addresses may not be announced everywhere."""
+DEGRADED = "weaveipam.io/Degraded"
+"""The condition on a Service that lacks an address of its manifest, or has one that clients cannot reach."""
+RESERVED_BY_LINK = "reserved by the subnet"
+"""The start of the role with which daemons report a network, broadcast or anycast address."""
 _UNPROXIED = ("service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless")
 """The labels that make kube-proxy ignore a Service."""
 

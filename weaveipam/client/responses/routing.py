@@ -184,7 +184,8 @@ class Announcements(TypedDict):
     """Calico's autodetection. This node adds no address that Calico could choose. Empty without Calico."""
     in_use: dict[str, str]
     """
-    The addresses of gateways and of the API server, each with its role. The controller never assigns them.
+    The addresses of gateways and of the API server, and those that the nodes' subnets reserve, each with its
+    role. The controller never assigns them.
     Node addresses are omitted.
     """
     addresses: list[Announcement]

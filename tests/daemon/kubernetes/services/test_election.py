@@ -14,6 +14,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
+    SUBNETS_MAX,
     AnnouncedService,
     NodeChoice,
     NodeElection,
@@ -24,7 +25,7 @@ from weaveipam.daemon.kubernetes.services.presence import (
     names_by_hardware,
     with_relevant_conflicts,
 )
-from weaveipam.kube.service_status import Announced, Announcers
+from weaveipam.kube.service_status import RESERVED_BY_LINK, Announced, Announcers
 
 
 def host(*addresses: str, state: LinkState = "up", **more: Any) -> NodeProfile:
@@ -314,7 +315,27 @@ def test_addresses_that_the_controller_leaves_out() -> None:
     servers = [ip_address("10.0.0.2"), ip_address("198.18.0.1")]
     cluster = ClusterView(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
 
-    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == NodeElection("a", cluster, PoolRules()).in_use.keys()
+    roles = NodeElection("a", cluster, PoolRules()).in_use
+    assert {"10.0.0.254", "10.9.0.254", "198.18.0.1"} == {
+        address for address, role in roles.items() if not role.startswith(RESERVED_BY_LINK)
+    }
+
+
+def test_addresses_that_a_link_reserves() -> None:
+    """The controller is told to skip them, but a Service that already has one is still announced."""
+    hosts = {**HOSTS, "z": host("10.9.0.0/31 fd09::/127 10.8.0.1/32")}
+    roles = NodeElection("a", ClusterView(NODES, "a", hosts), PoolRules()).in_use
+
+    assert {"10.0.0.0", "10.0.0.255", "fd00::"} == roles.keys()
+    assert choice(service("a", Announced("10.0.0.0", "local"))).here
+
+
+def test_subnets_of_single_nodes_do_not_crowd_out_the_shared_one() -> None:
+    """The list of reserved addresses is bounded even if each node has a bridge with its own subnet."""
+    hosts = {f"n{n}": host(f"10.244.{n}.1/24", f"10.0.0.{n}/24") for n in range(1, 2 * SUBNETS_MAX)}
+    roles = NodeElection("n1", ClusterView({}, "n1", hosts), PoolRules()).in_use
+
+    assert (2 * SUBNETS_MAX, True) == (len(roles), "10.0.0.255" in roles)
 
 
 def test_the_previous_node_is_no_other_host() -> None:

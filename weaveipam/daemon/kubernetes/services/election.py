@@ -21,10 +21,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cached_property, lru_cache
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv6Network, ip_address, ip_network
 from typing import Literal, NamedTuple, TypeVar
 
 from weaveipam.client import responses
@@ -35,10 +36,12 @@ from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink
-from weaveipam.kube.service_status import Announced, Announcers
+from weaveipam.kube.service_status import RESERVED_BY_LINK, Announced, Announcers
 
 K = TypeVar("K")
 V = TypeVar("V")
+SUBNETS_MAX = 64
+"""The most subnets whose reserved addresses are reported, because each node may have a subnet of its own."""
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 _parse_address = lru_cache(maxsize=1 << 14)(ip_address)
@@ -245,11 +248,14 @@ class NodeElection:
         """
         The addresses that the controller must not assign, each with a description of its role.
 
-        Node addresses are omitted, because kube-proxy serves them without an announcement.
+        Node addresses are omitted, because kube-proxy serves them without an announcement. The addresses
+        that subnets reserve are not in `_roles`, so nodes still announce one that a Service has.
         """
+        subnets = Counter(network for layout in self._layouts.values() for network, _ in layout.networks)
+        reserved = (entry for subnet, _ in subnets.most_common(SUBNETS_MAX) for entry in _reserved_by(subnet))
         return {
             str(address): role
-            for address, role in self._roles.items()
+            for address, role in (*reserved, *self._roles.items())
             if str(address) not in self._owners and not address.is_link_local
         }
 
@@ -574,6 +580,16 @@ def _update_index(
             del values[name]
         if not values:
             del index[address]
+
+
+def _reserved_by(subnet: Network) -> list[tuple[Address, str]]:
+    """Returns the addresses that no host of a subnet can use, each with its role."""
+    if subnet.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link (RFC 3021 and RFC 6164)
+        return []
+    role = f"{RESERVED_BY_LINK} {subnet} as its"
+    if isinstance(subnet, IPv6Network):
+        return [(subnet[0], f"{role} subnet-router anycast address")]
+    return [(subnet[0], f"{role} network address"), (subnet[-1], f"{role} broadcast address")]
 
 
 def _owners(me: str, cluster: ClusterView, layouts: Mapping[str, Layout]) -> dict[str, str]:

@@ -13,16 +13,16 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services
 from weaveipam.controller.services.repair_budget import REPAIRS_MAX
-from weaveipam.controller.services.service import ADDRESSES, POOLS, SHARING
+from weaveipam.controller.services.service import ADDRESSES, FOREIGN_ADDRESSES, POOLS, SHARING
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import SERVICES, announced_by
 
 Notes = Mapping[str, Mapping[str, str]]
 
-ADDRESS = ADDRESSES[0]
+ADDRESS = {"static-1": ADDRESSES[0], "static-2": FOREIGN_ADDRESSES[1]}
 SERVICE_NOTES: Notes = {
     **{name: {} for name in ("any-1", "any-2", "any-3", "preallocated")},
-    **{f"static-{last}": {ADDRESS: f"192.0.2.{last}"} for last in (1, 2)},
+    **{name: {key: f"192.0.2.{name[-1]}"} for name, key in ADDRESS.items()},
     **{name: {SHARING[0]: "dns"} for name in ("tcp", "udp")},
     "named": {POOLS: "wan"},
 }
@@ -132,7 +132,7 @@ async def test_no_service_loses_its_address(any_kubeconfig: Path, daemon: Daemon
         # A new leader, which never saw our annotations, still notices changed requests.
         await cluster.stop()
         for name, address in (("static-1", "192.0.2.2"), ("static-2", "192.0.2.1")):
-            await cluster.change(SERVICES, name, metadata={"annotations": {ADDRESS: address}})
+            await cluster.change(SERVICES, name, metadata={"annotations": {ADDRESS[name]: address}})
         cluster.start()
         await cluster.served("static-1", "192.0.2.2")
         await cluster.served("static-2", "192.0.2.1")

@@ -12,18 +12,21 @@ from support.manager import until
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import in_background
-from weaveipam.controller.services import patches, topics
+from weaveipam.controller.services import patches, shortfalls, topics
 from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import Service, reduce_service
 from weaveipam.controller.services.sources import source_from_group, source_from_pool
 from weaveipam.kube.client import Object
-from weaveipam.kube.service_status import ANNOTATION, Announced, text_of
+from weaveipam.kube.service_status import ANNOTATION, RESERVED_BY_LINK, Announced, text_of
 from weaveipam.kube.workqueue import DONE, Result, WorkQueue
 from weaveipam.system.clock import Clock
 
 V4, V6, BOTH = ["IPv4"], ["IPv6"], ["IPv4", "IPv6"]
+REQUIRED = {"ipFamilies": BOTH, "ipFamilyPolicy": "RequireDualStack"}
+KUBE_VIP, CILIUM = "kube-vip.io/loadbalancerIPs", "lbipam.cilium.io/ips"
+DHCP = "0.0.0.0"  # noqa: S104 - no socket
 
 
 def ranges(*pools: str, kind: str = "local", **more: Any) -> Object:
@@ -50,6 +53,8 @@ class Cluster:
             nodes={"a": [AddressRange.of("10.1.0.200")], "b": [AddressRange.of("10.3.0.200")]},
             namespaces={"shop": {}},
         )
+        self.plan = ServicePlan(addresses={})
+        """The plan of the last `apply`."""
         self.use(pools, **groups)
 
     def use(self, pools: Sequence[Object] = (), **groups: Object) -> None:
@@ -74,7 +79,8 @@ class Cluster:
         item = {"metadata": about, "spec": spec, "status": before.item["status"] if before else {}}
         service = Service(reduce_service(item))
         self.state.table.note(key, service)
-        plan = decide(service, self.state)
+        self.plan = plan = decide(service, self.state)
+        shortfalls.add_to_plan(service, plan, self.state)
         notes |= patches.metadata_change(service, plan).get("annotations", {})
         about["annotations"] = {k: text for k, text in notes.items() if text}
         item["status"] = {**service.item["status"], **patches.status_change(service, plan, is_served=True)}
@@ -140,14 +146,14 @@ CASES: dict[str, tuple[Object, list[tuple[str, Object, str]]]] = {
             ("b", {"addresses": "10.1.0.1"}, "10.1.0.2 AddressInUse"),
         ],
     ),
-    "Services with one sharing key move together": (
+    "a sharing key permits sharing, but does not demand it": (
         ranges("10.1.0.1-10.1.0.3"),
         [
             ("a", share("k", 80), "10.1.0.1"),
             ("b", share("k", 81), "10.1.0.1"),
-            ("a", share("k", 80, addresses="10.1.0.3"), "10.1.0.1 SharingConflict"),
-            ("b", share("k", 81, addresses="10.1.0.3"), "10.1.0.3"),
             ("a", share("k", 80, addresses="10.1.0.3"), "10.1.0.3"),
+            ("b", share("k", 81), "10.1.0.1"),
+            ("b", share("k", 81, addresses="10.1.0.3"), "10.1.0.3"),
         ],
     ),
     "Cilium's key crosses namespaces only if both Services agree": (
@@ -225,9 +231,37 @@ CASES: dict[str, tuple[Object, list[tuple[str, Object, str]]]] = {
             ),
             ("b", {"lbipam.cilium.io/ips": "10.1.0.6,10.1.0.7"}, "10.1.0.6 10.1.0.7"),
             ("c", {"io.cilium/lb-ipam-ips": "10.9.9.9"}, "AddressNotInPool"),
-            ("c", {"io.cilium/lb-ipam-ips": "10.1.0.8", "loadBalancerIP": "10.1.0.9"}, "10.1.0.9"),
+            ("c", {"io.cilium/lb-ipam-ips": "10.1.0.8", "loadBalancerIP": "10.1.0.9"}, "10.1.0.9 10.1.0.8"),
             ("d", {"kube-vip.io/loadbalancerIPs": "web.example.org"}, "InvalidAddress"),
             ("d", {"kube-vip.io/loadbalancerIPs": "0.0.0.0,::"}, "10.1.0.1"),
+            ("e", {KUBE_VIP: DHCP, "loadBalancerIP": DHCP}, "10.1.0.2"),
+        ],
+    ),
+    "the annotations of kube-vip and Cilium move a live Service": (
+        ranges("10.1.0.1-10.1.0.9"),
+        [
+            ("a", {KUBE_VIP: "10.1.0.5", "loadBalancerIP": "10.1.0.5"}, "10.1.0.5"),
+            ("b", {}, "10.1.0.1"),
+            ("b", {CILIUM: "10.1.0.5"}, "10.1.0.1 AddressInUse"),
+            ("a", {KUBE_VIP: "10.1.0.6", "loadBalancerIP": "10.1.0.5"}, "10.1.0.6"),
+            ("b", {CILIUM: "10.1.0.5"}, "10.1.0.5"),
+            ("b", {CILIUM: "10.1.0.5,10.1.0.7"}, "10.1.0.5 10.1.0.7"),
+            ("b", {}, "10.1.0.5 10.1.0.7"),
+            ("b", {CILIUM: "10.1.0.7", "addresses": "10.1.0.8"}, "10.1.0.8"),
+        ],
+    ),
+    "RequireDualStack with one static IP gets both families or none": (
+        ranges("10.1.0.1-10.1.0.9", "fd00::1-fd00::2"),
+        [
+            ("a", {"addresses": "10.1.0.5", **REQUIRED}, "10.1.0.5 fd00::1"),
+            ("b", {"addresses": "10.1.0.6"}, "10.1.0.6"),
+            ("b", {"addresses": "10.1.0.6", **REQUIRED}, "10.1.0.6 fd00::2"),
+            ("c", {"addresses": "10.1.0.7", **REQUIRED}, "Exhausted"),
+            ("c", {"addresses": "10.1.0.7", **REQUIRED, "ipFamilyPolicy": "PreferDualStack"}, "10.1.0.7"),
+            ("a", {"addresses": "10.1.0.6", **REQUIRED}, "10.1.0.5 fd00::1 AddressInUse"),
+            ("b", {"addresses": "10.1.0.5", **REQUIRED}, "fd00::2 AddressInUse"),
+            ("a", {"addresses": "10.1.0.6", **REQUIRED}, "10.1.0.6 fd00::1"),
+            ("b", {"addresses": "10.1.0.5", **REQUIRED}, "10.1.0.5 fd00::2"),
         ],
     ),
     "sharing": (
@@ -238,7 +272,6 @@ CASES: dict[str, tuple[Object, list[tuple[str, Object, str]]]] = {
             ("c", share("k", 53, addresses="10.1.0.1"), "PortConflict"),
             ("c", share("other", 80), "10.1.0.2"),
             ("d", share("other", 81, addresses="10.1.0.1"), "AddressInUse"),
-            ("d", share("k", 81, addresses="10.1.0.3"), "SharingConflict"),
             ("d", {"metallb.universe.tf/allow-shared-ip": "k"}, "10.1.0.1"),
             ("b", share("other", 53), "10.1.0.2"),
             ("d", {}, "10.1.0.3"),
@@ -458,6 +491,54 @@ def test_the_address_of_a_gateway() -> None:
     assert "Exhausted" == cluster.apply("b", {}), "it is held for the Service that requests it"
     cluster.state.table.note(("shop", "c"), None)
     assert "10.1.0.2" == cluster.apply("b", {})
+
+
+def test_the_addresses_that_a_link_reserves() -> None:
+    """A Service that has such an address keeps it with a warning until it is moved, and no other gets it."""
+    cluster = Cluster(default=ranges("10.1.0.0/29"))
+    cluster.apply("old", {})
+    role = f"{RESERVED_BY_LINK} 10.1.0.0/24 as its network address"
+
+    assert cluster.state.table.note_in_use({AddressRange.of("10.1.0.0"): role}) == [("shop", "old")]
+    assert cluster.apply("old", {}) == "10.1.0.0"
+    assert [condition.reason for condition in cluster.plan.conditions] == ["AddressReserved"]
+    assert cluster.apply("old", {"re-evaluate": "true"}) == "10.1.0.1"
+    assert not cluster.plan.conditions
+    assert cluster.apply("new", {}) == "10.1.0.2"
+
+
+def test_the_family_without_a_static_ip() -> None:
+    """The other family comes from the pool of the static IP if that has one, and else from the usual pool."""
+    cluster = Cluster(
+        default=ranges("fd00::1/128"), both=ranges("10.1.0.1/32", "fd01::1/128"), old=ranges("10.2.0.1/32")
+    )
+
+    assert cluster.apply("a", {"addresses": "10.1.0.1", **REQUIRED}) == "10.1.0.1 fd01::1"
+    assert cluster.apply("b", {"addresses": "10.2.0.1", **REQUIRED}) == "10.2.0.1 fd00::1"
+
+
+@pytest.mark.parametrize(
+    ("asks", "expected"),
+    [
+        ({"externalIPs": ["10.1.0.5"]}, ["ExternalIPNotAnnounced"]),
+        ({"externalIPs": ["10.1.0.5"], "addresses": "10.1.0.5"}, []),
+        ({"externalIPs": ["10.1.0.200", "10.2.0.1", "10.9.9.9"]}, []),
+        ({"kube-vip.io/serviceInterface": "eth1"}, ["AnnotationIgnored"]),
+        ({"projectcalico.org/loadBalancerIPs": '["10.1.0.5"]'}, ["AnnotationIgnored"]),
+        ({KUBE_VIP: DHCP}, ["AnnotationIgnored"]),
+        ({CILIUM: "10.1.0.5", "addresses": "10.1.0.6"}, ["AnnotationIgnored"]),
+        ({"kube-vip.io/egress": "false", "kube-vip.io/vipHost": "a", KUBE_VIP: "10.1.0.5"}, []),
+    ],
+)
+def test_warnings(asks: Object, expected: list[str]) -> None:
+    """Each part of a manifest that has no effect gets one event, unless the address is reachable anyway."""
+    lan = {"name": "lan", "ranges": ["10.1.0.0/24"], "services": "local"}
+    cluster = Cluster([lan, {"name": "routed", "ranges": ["10.2.0.0/24"], "services": "none"}])
+    cluster.state.table.note_nodes({AddressRange.of("10.1.0.200"): "a"})
+
+    cluster.apply("a", asks)
+
+    assert [note.reason for note in cluster.plan.notes] == expected
 
 
 def test_a_restricted_pool_serves_only_the_services_that_it_selects() -> None:

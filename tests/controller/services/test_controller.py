@@ -455,25 +455,6 @@ async def test_a_replaced_service(any_kubeconfig: Path, daemon: Daemon) -> None:
             await cluster.served("a", "192.0.2.2")
 
 
-async def test_annotations_of_kube_vip_and_cilium(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """
-    The annotations of kube-vip and Cilium choose a Service's first address.
-
-    A Service that already has another address gets a warning, and moves on request.
-    """
-    async with serving_services(any_kubeconfig, daemon, "foreign") as cluster:
-        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/29")})
-        await cluster.service("new", {"kube-vip.io/loadbalancerIPs": "192.0.2.5"})
-        await cluster.served("new", "192.0.2.5")
-        await cluster.service("old")
-        await cluster.served("old", "192.0.2.0")
-        await annotate(cluster, "old", {"lbipam.cilium.io/ips": "192.0.2.6"})
-        assert "has 192.0.2.0, but lbipam.cilium.io/ips" in await cluster.event("old", "AnnotationIgnored")
-        await annotate(cluster, "old", {RE_EVALUATE: "true"})
-        await cluster.served("old", "192.0.2.6")
-        assert [event["reason"] for event in await cluster.items(EVENTS)].count("AnnotationIgnored") == 1
-
-
 async def test_a_service_that_kube_proxy_ignores(any_kubeconfig: Path, daemon: Daemon) -> None:
     """A Service that kube-proxy ignores gets an event that names the responsible label."""
     label = "service.kubernetes.io/service-proxy-name"

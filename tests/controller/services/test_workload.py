@@ -17,7 +17,7 @@ from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.symptoms import check_later
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.services.address_table import key_for
-from weaveipam.controller.services.service import Service, reduce_service
+from weaveipam.controller.services.service import FOREIGN_ADDRESSES, Service, reduce_service
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.daemon.kubernetes.check import services as service_check
 from weaveipam.daemon.kubernetes.check.controller import ControllerState
@@ -55,18 +55,31 @@ def problems(items: Sequence[Object], keys: Mapping[str, str]) -> Iterator[str]:
             yield f"{service.name} waits, but {usable - used} is free"
 
 
+def unmet_requests(items: Sequence[Object]) -> Iterator[str]:
+    """Yields the Services that lack their static IP, although it is free in the last of `RANGES`."""
+    used = {address for item in items for address in addresses_of(item)}
+    free = {f"192.0.2.{last}" for last in range(3, 9)} - used
+    for service in (Service(reduce_service(item)) for item in items):
+        if service.is_load_balancer and free.intersection(service.specified_addresses):
+            yield f"{service.name} lacks {service.specified_addresses}"
+
+
 async def change(cluster: ServiceCluster, chance: random.Random) -> None:
     """Makes one random change. Each Service has its own port."""
     number = chance.randrange(10)
     name, notes = f"s{number}", {SHARING: chance.choice(["", "", "red", "blue"])}
     with suppress(ConflictError, ExistsError, NotFoundError):  # old API servers do not repeat a patch
-        match chance.choices(["create", "delete", "share", "type", "group"], [8, 4, 3, 2, 1])[0]:
+        match chance.choices(["create", "delete", "share", "static", "type", "group"], [8, 4, 3, 3, 2, 1])[0]:
             case "create":
                 await cluster.service(name, notes, port=1000 + number)
             case "delete":
                 await cluster.client.delete(SERVICES, name, cluster.namespace)
             case "share":
                 await cluster.change(SERVICES, name, metadata={"annotations": notes})
+            case "static":
+                static: Object = dict.fromkeys(FOREIGN_ADDRESSES)
+                static[chance.choice(FOREIGN_ADDRESSES)] = f"192.0.2.{chance.randrange(9)}"
+                await cluster.change(SERVICES, name, metadata={"annotations": static})
             case "type":
                 await cluster.change(
                     SERVICES, name, spec={"type": chance.choice(["NodePort", "LoadBalancer"])}
@@ -94,6 +107,12 @@ async def test_no_address_is_leaked_or_doubled(any_kubeconfig: Path, daemon: Dae
                     cluster.start()
         await cluster.change(GROUPS, "default", spec={"local": v4(RANGES[-1])})
         polling, has_resynced = cluster.polling(), False
+        await cluster.settle()
+        while found := list(unmet_requests(await cluster.items(SERVICES))):
+            await polling.pause(found, cluster.keys(), cluster.reports[-20:])
+        for item in await cluster.items(SERVICES):  # a request for a used address would wait forever
+            removal = {"annotations": dict.fromkeys(FOREIGN_ADDRESSES)}
+            await cluster.change(SERVICES, item["metadata"]["name"], metadata=removal)
         await cluster.settle()
         while found := list(problems(await cluster.items(SERVICES), cluster.keys())):
             await polling.pause(found, cluster.keys(), cluster.reports[-20:])

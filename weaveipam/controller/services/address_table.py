@@ -9,7 +9,7 @@ not free. An address can be:
 - *allocated* in the daemons. If no Service uses such an address, the table reports it for release.
 - *requested* by a Service, or *remembered* for a Service that had it before a restore from a backup.
 - *blocked*, because the daemons have refused to allocate it.
-- the address of a node, a gateway or the API server.
+- the address of a node, a gateway or the API server, or one that a subnet of the nodes reserves.
 
 Services with the same *sharing key* can use one address together. Changes wake the Services that wait for
 them (see `topics`). This module performs no I/O.
@@ -99,7 +99,7 @@ class AddressTable:
         self.blocked: dict[AddressRange, str] = {}
         """The addresses that the daemons have refused to allocate, each with the reason."""
         self.in_use: Mapping[AddressRange, str] = {}
-        """The addresses of gateways and of the API server, each with a description of its role."""
+        """The addresses of gateways and the API server, and those that links reserve, each with its role."""
         self.node_addresses: Mapping[AddressRange, str] = {}
         """The nodes' own addresses, each with the name of its node."""
         self._only_on_request: set[AddressRange] = set()
@@ -199,12 +199,13 @@ class AddressTable:
             self._update(ip)
             self._wake(topics.address(ip))
 
-    def note_in_use(self, roles: Mapping[AddressRange, str]) -> None:
-        """Replaces the addresses of gateways and the API server. A Service that already has one keeps it."""
-        before, self.in_use = self.in_use, roles
-        for ip in before.keys() ^ roles.keys():
+    def note_in_use(self, roles: Mapping[AddressRange, str]) -> list[Key]:
+        """Replaces `in_use`, and returns the Services whose addresses it affects, which they keep."""
+        changed, self.in_use = self.in_use.keys() ^ roles.keys(), roles
+        for ip in changed:
             self._update(ip)
             self._wake(topics.address(ip))
+        return [key for ip in changed for key in self.users(ip)]
 
     def note_nodes(self, owners: Mapping[AddressRange, str]) -> None:
         """Replaces the nodes' addresses. A Service that already has one keeps it."""
@@ -281,6 +282,7 @@ def _occupied_addresses(service: Service) -> tuple[AddressRange, ...]:
 
 
 def _sharing_fields(service: Service) -> object:
-    """Returns the fields that determine whether other Services can share an address with this one."""
+    """Returns the fields that determine whether other Services can share this one's address, or why not."""
+    deletion = "deletionTimestamp" in service.metadata and service.metadata.get("finalizers")
     traffic = map(service.spec.get, ("selector", "externalTrafficPolicy"))
-    return service.sharing_key, service.sharing_namespaces, service.ports, *traffic
+    return service.sharing_key, service.sharing_namespaces, service.ports, deletion, *traffic

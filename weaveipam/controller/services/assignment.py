@@ -124,7 +124,11 @@ def decide(service: Service, state: ClusterState) -> ServicePlan:
     if plan.wait and plan.addresses and service.specified_addresses and _is_deadlocked(service, state):
         # Break the cycle. The table holds the released addresses for the Services that request them.
         requested = parse_ips(service.specified_addresses)
-        plan.addresses = {ip: source for ip, source in plan.addresses.items() if ip in requested}
+        plan.addresses = {
+            ip: source
+            for ip, source in plan.addresses.items()
+            if ip in requested or ip.family in service.unspecified_families
+        }
     return plan
 
 
@@ -157,16 +161,19 @@ def _is_deadlocked(service: Service, state: ClusterState) -> bool:
 
 def _drain_warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
     """Yields a warning for each planned address that prevents a draining range from leaving its pool."""
-    namespace, name = service.key
     for ip, source in plan.addresses.items():
         if source and meeting(source.draining.get(ip.family, ()), ip.addresses):
-            command = f"kubectl -n {namespace} annotate service {name} {RE_EVALUATE}=true"
-            advice = f"To move the Service to another address: {command}"
-            if service.specified_addresses:
-                advice = "Request another address"
-            elif ip in source.preallocated:
-                advice = f"Remove its preallocation, and run: {command}"
+            advice = advise_move(service, ip, source)
             yield Event(DRAINING, f"{ip} is in a range that is being removed from {source}. {advice}")
+
+
+def advise_move(service: Service, ip: AddressRange, source: AddressSource | None) -> str:
+    """Returns how the user can move a Service away from one of its addresses."""
+    if ip in parse_ips(service.specified_addresses):
+        return "Request another address"
+    if source and ip in source.preallocated:
+        return f"Remove its preallocation, and run: {service.re_evaluate_command}"
+    return f"To move the Service to another address: {service.re_evaluate_command}"
 
 
 class _Decision:
@@ -217,16 +224,41 @@ class _Decision:
         for ip, source in missing.items():
             if source:
                 self._check_available(ip, self._state.catalog.permitted(source, service))
-                self._check_sharing_key(ip, source)
                 plan.addresses[ip] = source
         if without_source := [ip for ip, source in missing.items() if source is None]:
             self._request_from_ipam(self._external_group_for(without_source[0]), addresses=without_source)
+        for family in service.unspecified_families:
+            self._add_unspecified_family(family, current)
         if missing and service.uses_load_balancer_ip:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
             plan.notes.append(Event("DeprecationWarning", message, is_warning=False))
         if service.names and any(it and it.name not in service.names for it in missing.values()):
             message = f"the Service specifies addresses, so {', '.join(service.names)} is not used"
             plan.notes.append(Event("ConfigurationWarning", message, is_warning=False))
+
+    def _add_unspecified_family(
+        self, family: Family, current: Mapping[AddressRange, AddressSource | None]
+    ) -> None:
+        """Adds an address of a required IP family for which the Service specifies none."""
+        plan = self._plan
+        if family not in self._missing_families():
+            return
+        sources = self._sources_for_unspecified(family)
+        existing = {ip: source for ip, source in current.items() if ip.family is family}
+        if matching := self._still_matching(existing, sources, is_multi=False):
+            plan.addresses |= matching
+        elif not sources[0].external_ipam:
+            self._add_one([family], sources)
+        elif not plan.external_request:  # otherwise, the next plan asks for this family
+            self._request_from_ipam(sources[0], families=[family])
+
+    def _sources_for_unspecified(self, family: Family) -> Sequence[AddressSource]:
+        """Returns the source of the static IP if it has this IP family too, or else the usual candidates."""
+        service, source = self._service, next(iter(self._plan.addresses.values()), None)
+        if service.names or not source or all(it.family is not family for it in source.subranges):
+            return self._candidates()
+        labels = self._state.namespaces.get(service.key[0])
+        return drop_restricted([self._state.catalog.permitted(source, service)], service, labels)
 
     def _requested_addresses(self) -> list[AddressRange]:
         """Returns the addresses that the Service requests, omitting those of other IP families."""
@@ -272,23 +304,6 @@ class _Decision:
             shared_addresses.check(self._service, ip, self._table)
         if self._state.is_unavailable(ip) and ip not in self._table.allocated:
             raise self._not_ready_error(topics.RETRY)
-
-    def _check_sharing_key(self, ip: AddressRange, source: AddressSource) -> None:
-        """Raises `WaitError` if the Service requests an unused address, but its sharing key has another."""
-        shareable = [
-            shared
-            for shared in shared_addresses.shareable_addresses(
-                self._service, ip.family, [source], self._table
-            )
-            # Services that all move to the new address would otherwise wait for each other.
-            if any(ip not in other.requested for other in self._table.users(shared).values())
-        ]
-        if shareable and not self._table.users(ip).keys() - {self._service.key}:
-            key = self._service.sharing_key
-            message = (
-                f"the sharing key {key!r} has {shareable[0]} already. Ask for this address, or change the key"
-            )
-            raise WaitError("SharingConflict", message, topics.sharing(key))
 
     def _plan_automatic(self, current: Mapping[AddressRange, AddressSource | None]) -> None:
         """Plans for a Service that does not request specific addresses."""
@@ -373,7 +388,7 @@ class _Decision:
 
     def _must_vacate(self, ip: AddressRange) -> bool:
         """
-        Returns whether a re-evaluated Service must give up an address that its pool has reserved.
+        Returns whether a re-evaluated Service must give up an address that its pool or its link has reserved.
 
         This moves Services out of a draining range, because draining reserves the range. The address stays if
         one of its Services requests it explicitly, or if it is preallocated for one of them.
@@ -386,7 +401,7 @@ class _Decision:
             return False
         users = self._table.users(ip).values()
         is_claimed = any(ip in user.requested or source.preallocated.get(ip) == user.name for user in users)
-        return subrange.free_list.is_reserved(ip) and not is_claimed
+        return (subrange.free_list.is_reserved(ip) or ip in self._table.in_use) and not is_claimed
 
     def _request_from_ipam(
         self, source: AddressSource, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()

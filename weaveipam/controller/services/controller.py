@@ -53,8 +53,8 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
         response = await manager.daemon.announcements()
         # No Service may get a gateway's address. In IPVS mode, kube-proxy would add that address to every
         # node, which would disconnect the nodes from the gateway.
-        roles = response["in_use"]
-        allocator.table.note_in_use({AddressRange.of(text): role for text, role in roles.items()})
+        roles = {AddressRange.of(text): role for text, role in response["in_use"].items()}
+        queue.add_all(allocator.table.note_in_use(roles))
         outages.note(response["addresses"] if response["known"] else None, manager.clock.now())
         await members.read_if_due()
 

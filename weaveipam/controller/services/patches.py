@@ -13,7 +13,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import (
-    ADDRESSES,
     ALLOCATED_BY,
     ALLOCATED_FOR,
     ALLOCATED_FROM,
@@ -35,6 +34,7 @@ from weaveipam.kube.service_status import (
     ANNOTATION,
     ANNOUNCERS,
     ASSIGNED,
+    DEGRADED,
     FOREIGN_STATUS,
     LABEL,
     RECORD,
@@ -45,7 +45,10 @@ from weaveipam.kube.service_status import (
 )
 
 CONDITION = ASSIGNED
-_CONDITIONS = (CONDITION, RECORD, REQUEST_RECORD, ANNOUNCERS, MANAGED_RECORD, CONTESTED, NOT_ANNOUNCED)
+_CONDITIONS = (
+    *(CONDITION, RECORD, REQUEST_RECORD, ANNOUNCERS, MANAGED_RECORD),
+    *(CONTESTED, NOT_ANNOUNCED, DEGRADED),
+)
 BRAND = "PureLB"
 """The value of `ALLOCATED_BY`. PureLB recognizes no other value, and users must be able to switch back."""
 _ADDRESS_ANNOTATIONS = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
@@ -150,7 +153,8 @@ def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     yield Condition(CONDITION, plan.wait is None, reason, message)
     if plan.addresses:
         yield Condition(RECORD, True, "Assigned", text_of(_announcement_entries(service, plan)))
-        yield Condition(REQUEST_RECORD, True, "Assigned", _served_request(service, plan))
+        static_request = service.served_static_request if plan.wait else service.static_request
+        yield Condition(REQUEST_RECORD, True, static_request, _served_request(service, plan))
     if announcers := next((it.announcers for it in plan.addresses.values() if it and it.announcers), None):
         yield Condition(ANNOUNCERS, True, "Assigned", json.dumps(announcers, separators=(",", ":")))
     managers = service.managers
@@ -209,18 +213,6 @@ def events(before: Service, plan: ServicePlan) -> Iterator[Event]:
     if plan.wait and plan.wait.is_warning:
         yield Event("AllocationFailed", plan.wait.message)
     yield from plan.notes
-    if plan.addresses:
-        yield from _warnings(before, plan)
-
-
-def _warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
-    """Yields warnings about annotations and labels that are meant for other load balancers or proxies."""
-    for key in service.unused_annotations(plan.addresses):
-        message = (
-            f"the Service has {', '.join(map(str, plan.addresses))}, but {key} is "
-            f"{service.annotations[key]!r}. Remove this annotation. To choose addresses, use {ADDRESSES[0]}"
-        )
-        yield Event("AnnotationIgnored", message)
-    if label := kube_proxy_skip_label(service.item):
+    if plan.addresses and (label := kube_proxy_skip_label(before.item)):
         message = f"nodes close the ports of this Service, because its label {label} hides it from kube-proxy"
         yield Event("PortsClosed", f"{message}. Remove the label")

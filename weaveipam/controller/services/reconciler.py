@@ -22,7 +22,7 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import TakenError, UnavailableError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.services import other_controllers, patches, shared_addresses, topics
+from weaveipam.controller.services import other_controllers, patches, shared_addresses, shortfalls, topics
 from weaveipam.controller.services.address_table import PREFIX
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import DRAINING, ServicePlan, decide, sort_addresses, sources_of
@@ -121,6 +121,7 @@ class ServiceReconciler:
             if service and service.has_lost_managed:
                 # `kubectl replace` removes annotations. Restore this one from the status.
                 service = await self._record_managed(service, service.managed)
+            await self._warn_of_finalizers(service)
             if service and self._is_served(service):
                 if self._has_foreign_status(service):
                     return await self._handle_foreign_status(service)
@@ -132,6 +133,8 @@ class ServiceReconciler:
                 return DONE
             if self._needs_cleanup(service):
                 return await self._withdraw(service)
+            if not service.is_load_balancer:
+                return await self._warn_of_external_ips(service)
             return await self._handle_other_class(service)
         except BusyError as error:
             return Result(wait_for=[*error.args, topics.CATALOG])
@@ -204,6 +207,21 @@ class ServiceReconciler:
         await self._apply_plan(service, plan, is_served=False, keeps_ingress=keeps_ingress)
         return _result(plan)
 
+    async def _warn_of_finalizers(self, service: Service | None) -> None:
+        if service is None or not service.is_load_balancer or service.class_name not in self._classes:
+            return
+        if event := shortfalls.finalizer_warning(service):
+            await self._recorder.record(SERVICES, service.item, event)
+
+    async def _warn_of_external_ips(self, service: Service) -> Result:
+        """Warns if a Service of another type than LoadBalancer expects us to announce its external IPs."""
+        if "externalIPs" not in service.spec:
+            return DONE
+        state = self._inventory.state
+        for event in shortfalls.unannounced_external_ips(service, ServicePlan(addresses={}), state):
+            await self._recorder.record(SERVICES, service.item, event)
+        return Result(REPEAT_S, [topics.CATALOG])  # events expire, so the warning is repeated
+
     async def _handle_other_class(self, service: Service) -> Result:
         """Stops announcing a Service of another class, and warns if it depends on our addresses."""
         if not service.class_name or service.class_name in self._classes:
@@ -232,6 +250,7 @@ class ServiceReconciler:
             return Result(0, wait_for=None)  # requeue: the next addresses may be free
         service, plan = planned
         self._outages.add_to_plan(service, plan)
+        is_degraded = shortfalls.add_to_plan(service, plan, self._inventory.state)
 
         # If another controller keeps overwriting the status, back off instead of fighting it in a hot loop.
         verdict = self._contests.judge(service, self._clock.now())
@@ -253,7 +272,7 @@ class ServiceReconciler:
         if plan.external_request and not plan.wait:
             return _result(plan, 0)  # a dual-stack Service may need a second request to its IPAM
         delays_s = [delay_s for delay_s in (retry_s, verdict.after_s) if delay_s]
-        if any(note.reason == DRAINING for note in plan.notes):
+        if is_degraded or any(note.reason == DRAINING for note in plan.notes):
             delays_s.append(REPEAT_S)  # events expire, so the warning is repeated
         return _result(plan, min(delays_s, default=None))
 
@@ -299,7 +318,8 @@ class ServiceReconciler:
     def _refreshed(self, service: Service) -> Service:
         """Returns the Service with our own recent patches, or the outdated one if a user has changed it."""
         latest = self._latest(service.key)
-        if latest and (latest.spec, latest.request) == (service.spec, service.request):
+        planned = service.spec, service.request, service.static_request
+        if latest and (latest.spec, latest.request, latest.static_request) == planned:
             return latest
         return service  # writing it fails with a conflict, so the Service is planned again
 

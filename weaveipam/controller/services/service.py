@@ -34,17 +34,34 @@ ADDRESSES = (
 GROUP = ("purelb.io/service-group", *(f"{prefix}address-pool" for prefix in _METALLB))
 SHARING = tuple(f"{prefix}allow-shared-ip" for prefix in ("weaveipam.io/", "purelb.io/", *_METALLB))
 """Each of these three tuples lists equivalent annotations. The first one that a Service has is used."""
-FOREIGN_ADDRESSES = ("kube-vip.io/loadbalancerIPs", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips")
-"""
-The address annotations of kube-vip and Cilium, which have the lowest priority.
-
-COMPAT(0.2.0, stored): that release ignored them, so they never move a Service that already has an address.
-"""
+_KUBE_VIP_ADDRESSES = "kube-vip.io/loadbalancerIPs"
+_CILIUM_ADDRESSES = ("lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips")
+FOREIGN_ADDRESSES = (_KUBE_VIP_ADDRESSES, *_CILIUM_ADDRESSES)
+"""The address annotations of kube-vip and Cilium, which apply unless the Service has one of `ADDRESSES`."""
 _CILIUM = ("lbipam.cilium.io/", "io.cilium/lb-ipam-")
 _CILIUM_SHARING = tuple(f"{prefix}sharing-key" for prefix in _CILIUM)
 CROSS_NAMESPACE = tuple(f"{prefix}sharing-cross-namespace" for prefix in _CILIUM)
 """Cilium's sharing key applies only in the Service's namespace, and in those that these annotations list."""
 POOLS = "weaveipam.io/pools"
+_USE_INTERFACES = "Select the interface with announcerInterfaces in the pool"
+_USE_NODES = "Select the announcing nodes with announcerSelector in the pool"
+_USE_DNS = "It sends no name to a DHCP server, so create the DNS record in another way"
+IGNORED = {
+    "kube-vip.io/ignore": "To leave the Service to another load balancer, set its loadBalancerClass",
+    "kube-vip.io/serviceInterface": _USE_INTERFACES,
+    "kube-vip.io/serviceVLAN": "Create the VLAN interface on the nodes, with an address in the pool's subnet",
+    "kube-vip.io/leaseName": "Services stay on one node only if they share an address",
+    "kube-vip.io/egress": "Outgoing connections of the pods do not use the Service's address",
+    "kube-vip.io/forwardUPNP": "Forward the ports on the router",
+    "kube-vip.io/loadbalancerHostname": _USE_DNS,
+    "kube-vip.io/ddns": _USE_DNS,
+    "service.cilium.io/node": _USE_NODES,
+    "service.cilium.io/node-selector": _USE_NODES,
+    "projectcalico.org/loadBalancerIPs": f"Use {ADDRESSES[0]}",
+    "projectcalico.org/ipv4pools": f"Use {POOLS}",
+    "projectcalico.org/ipv6pools": f"Use {POOLS}",
+}
+"""The annotations with which other load balancers choose or announce an address, each with our advice."""
 MULTI_POOL = "purelb.io/multi-pool"
 ALLOW_LOCAL = "purelb.io/allow-local"
 RE_EVALUATE = "purelb.io/re-evaluate"
@@ -56,7 +73,14 @@ SKIP_DAD = "purelb.io/skip-ipv6-dad"
 ALLOCATED_FOR = "weaveipam.io/allocated-for"
 """The annotation that stores the digest `Service.request` from when the addresses were chosen."""
 REQUEST_RECORD = "weaveipam.io/AssignedFor"
-"""The condition that stores the same digest, because other controllers may remove the annotation."""
+"""
+The condition whose message is the same digest, because other controllers may remove the annotation.
+
+Its reason is `Service.static_request`. COMPAT(0.5.0, running): that digest is not part of the message,
+because a controller of that release would take any other message for a new request, and move the Service.
+"""
+_OLD_REQUEST_REASON = "Assigned"
+"""COMPAT(0.5.0, stored): the reason that this release writes into `REQUEST_RECORD`."""
 MANAGED = "weaveipam.io/managed"
 """
 The annotation that lists the groups whose external IPAMs may hold addresses for the Service.
@@ -71,7 +95,7 @@ NOT_ANNOUNCED = "weaveipam.io/NotAnnounced"
 """The condition on a Service that has an address which no node announces."""
 FINALIZER = "weaveipam.io/release-addresses"
 
-_PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB, *_CILIUM, *FOREIGN_ADDRESSES)
+_PREFIXES = ("weaveipam.io/", "purelb.io/", *_METALLB, *_CILIUM, *FOREIGN_ADDRESSES, *IGNORED)
 _DHCP_PLACEHOLDERS = ("0.0.0.0", "::")  # noqa: S104 - no socket
 """The placeholder addresses that make kube-vip obtain an address through DHCP."""
 _IDENTITY_FIELDS = ("namespace", "name", "uid", "resourceVersion")
@@ -217,6 +241,14 @@ class Service:
         return tuple(_FAMILIES[name] for name in self.spec.get("ipFamilies", ()) if name in _FAMILIES)
 
     @property
+    def unspecified_families(self) -> list[Family]:
+        """The IP families of a `RequireDualStack` Service for which it requests no specific address."""
+        if self.spec.get("ipFamilyPolicy") != "RequireDualStack":
+            return []
+        specified = {ip.family for ip in parse_ips(self.specified_addresses)}
+        return [family for family in self.families if family not in specified]
+
+    @property
     def fallback_families(self) -> tuple[Family, Family]:
         """
         The order in which to try IP families if `families` is empty.
@@ -233,12 +265,21 @@ class Service:
 
     @property
     def specified_addresses(self) -> list[str]:
-        """The specific addresses that the Service requests, as the user wrote them."""
-        foreign = _split_commas(self._first_annotation(FOREIGN_ADDRESSES))
-        return self._primary_addresses or [text for text in foreign if text not in _DHCP_PLACEHOLDERS]
+        """
+        The specific addresses that the Service requests, as the user wrote them.
+
+        kube-vip's annotation overrides `spec.loadBalancerIP`, whereas Cilium's adds to it.
+        """
+        if annotated := self._first_annotation(ADDRESSES):
+            return _split_commas(annotated)
+        if kube_vip := _split_static(self.annotations.get(_KUBE_VIP_ADDRESSES, "")):
+            return kube_vip
+        field, cilium = self.spec.get("loadBalancerIP", ""), self._first_annotation(_CILIUM_ADDRESSES)
+        return _split_static(f"{field},{cilium}")
 
     @property
     def _primary_addresses(self) -> list[str]:
+        """The addresses that `request` covers, which omit those of kube-vip and Cilium."""
         return _split_commas(self._first_annotation(ADDRESSES) or self.spec.get("loadBalancerIP", ""))
 
     @property
@@ -294,7 +335,7 @@ class Service:
     @property
     def uses_load_balancer_ip(self) -> bool:
         """Whether the requested address comes from the deprecated field `spec.loadBalancerIP`."""
-        return "loadBalancerIP" in self.spec and not self._first_annotation(ADDRESSES)
+        return "loadBalancerIP" in self.spec and not self._first_annotation((*ADDRESSES, _KUBE_VIP_ADDRESSES))
 
     @property
     def names(self) -> list[str]:
@@ -331,13 +372,25 @@ class Service:
         return self._digest(self.sharing_key)
 
     def _digest(self, sharing_key: str) -> str:
-        fields = [self._primary_addresses, self.names, sharing_key, self.flag(MULTI_POOL)]
-        return hashlib.sha256(json.dumps(fields).encode()).hexdigest()[:12]
+        return _digest_of([self._primary_addresses, self.names, sharing_key, self.flag(MULTI_POOL)])
+
+    @property
+    def static_request(self) -> str:
+        """A digest of `specified_addresses`, in a form that is valid as the reason of a condition."""
+        return f"{_OLD_REQUEST_REASON}:{_digest_of(self.specified_addresses)}"
+
+    @property
+    def served_static_request(self) -> str:
+        """The value of `static_request` when the addresses were chosen, or else its current value."""
+        reason = condition_of(self.item, REQUEST_RECORD).get("reason", _OLD_REQUEST_REASON)
+        return self.static_request if reason == _OLD_REQUEST_REASON else str(reason)
 
     @property
     def served_request(self) -> str:
         """The value of `request` when the addresses were chosen, or the current value if that is unknown."""
         if recorded := condition_of(self.item, REQUEST_RECORD):
+            if recorded["reason"] == _OLD_REQUEST_REASON and self._was_judged_differently:
+                return self.request
             return str(recorded["message"])
         annotated = self.annotations.get(ALLOCATED_FOR)
         # COMPAT(0.3.0, stored): that release's digest omits Cilium's sharing key, and an upgrade must not
@@ -347,9 +400,30 @@ class Service:
         return annotated
 
     @property
+    def _was_judged_differently(self) -> bool:
+        """
+        Whether 0.5.0 may have rejected a change of address that this release would carry out.
+
+        COMPAT(0.5.0, stored): such a request counts as served, because an upgrade must not move any Service.
+        """
+        reason = condition_of(self.item, service_status.ASSIGNED).get("reason")
+        return reason == "SharingConflict" or self._primary_addresses not in ([], self.specified_addresses)
+
+    @property
+    def re_evaluate_command(self) -> str:
+        """The command that makes the controller choose the Service's addresses again."""
+        return f"kubectl -n {self.key[0]} annotate service {self.key[1]} {RE_EVALUATE}=true"
+
+    @property
     def request_changed(self) -> bool:
-        """Whether the request has changed since the addresses were assigned, or re-evaluation is forced."""
-        return bool(self.flag(RE_EVALUATE)) or self.served_request != self.request
+        """
+        Whether the request has changed since the addresses were assigned, or re-evaluation is forced.
+
+        Removing the annotation of kube-vip or Cilium is no change, so that users can tidy up safely.
+        """
+        if self.flag(RE_EVALUATE) or self.served_request != self.request:
+            return True
+        return bool(self.specified_addresses) and self.served_static_request != self.static_request
 
     @property
     def managed(self) -> dict[str, tuple[AddressRange, ...]]:
@@ -411,6 +485,15 @@ def _parse_managed(text: str) -> dict[str, tuple[AddressRange, ...]]:
         return {group: parse_ips(texts) for group, texts in json.loads(text).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):
         return {}  # a user has corrupted the annotation
+
+
+def _digest_of(fields: Sequence[object]) -> str:
+    return hashlib.sha256(json.dumps(fields).encode()).hexdigest()[:12]
+
+
+def _split_static(text: str) -> list[str]:
+    """Splits a list of addresses, and drops the placeholders for DHCP."""
+    return [part for part in _split_commas(text) if part not in _DHCP_PLACEHOLDERS]
 
 
 def _split_commas(text: str) -> list[str]:

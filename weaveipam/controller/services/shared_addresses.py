@@ -20,6 +20,7 @@ from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.service import ALLOW_LOCAL, CROSS_NAMESPACE, SHARING, Service
 from weaveipam.controller.services.sources import AddressSource, GrpcPool
 from weaveipam.kube.events import Event
+from weaveipam.kube.service_finalizers import leftover_finalizers, removal_command
 
 
 def other_users(service: Service, ip: AddressRange, table: AddressTable) -> Iterator[Service]:
@@ -82,7 +83,20 @@ def check(service: Service, ip: AddressRange, table: AddressTable) -> None:
     """Raises `WaitError` if another Service uses an address and cannot share it with this Service."""
     for other in other_users(service, ip, table):
         if error := _sharing_error(service, other, ip):
-            raise error
+            raise _deletion_error(other, ip) or error
+
+
+def _deletion_error(holder: Service, ip: AddressRange) -> WaitError | None:
+    """Returns the reason to wait for an address whose Service is being deleted, or None if it is not."""
+    if "deletionTimestamp" not in holder.metadata:
+        return None
+    finalizers = ", ".join(holder.metadata.get("finalizers", ()))
+    message = (
+        f"Service {holder.name} is being deleted, but keeps {ip} while it has the finalizer {finalizers}"
+    )
+    if leftover_finalizers(holder.item):
+        message += f". If its load balancer is gone, remove the finalizer: {removal_command(holder.item)}"
+    return WaitError("AddressInUse", message, topics.address(ip))
 
 
 def _sharing_error(service: Service, other: Service, ip: AddressRange) -> WaitError | None:

@@ -182,7 +182,8 @@ async def test_the_status_that_servicelb_left(any_kubeconfig: Path, daemon: Daem
         (documented,) = sections(ROOT / "docs" / "services.md")["Replace ServiceLB on K3s"]
         command = documented.strip().replace("kube-system", "left")
         async with Client(replace(from_kubeconfig([any_kubeconfig]), namespace="kube-system")) as client:
-            (finding,) = check.findings(ControllerState(), await check.read_pending(client), "kube-system")
+            pending = (await check.read_problems(client)).pending
+        (finding,) = check.findings(ControllerState(), pending, "kube-system")
 
         assert len(addresses_of(item)) == len(NODES)
         assert command in condition_of(item, CONDITION)["message"]

@@ -129,7 +129,8 @@ async def check_findings(cluster: ServiceCluster) -> None:
     assert await check_later(cluster.leader, cluster.daemon) == []
     # The daemon runs without --kubernetes, so the test runs that part of its check.
     async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
-        pending = await service_check.read_pending(client)
+        pending, warnings = await service_check.read_problems(client)
+    assert not warnings
     findings = service_check.findings(ControllerState(leader_age_s=60), pending, "kube-system")
     services = [Service(reduce_service(item)) for item in await cluster.items(SERVICES)]
     waiting = ["/".join(it.key) for it in services if it.is_load_balancer and not it.addresses]

@@ -54,7 +54,7 @@ _NAMES = {
         pod-without-network
     """,
     Kind("kubernetes", "warning"): """
-        migration-pending kubernetes-unchecked
+        migration-pending kubernetes-unchecked service-degraded service-finalizer-left
     """,
     Kind("netbox", "critical"): """
         netbox-taken

@@ -209,7 +209,8 @@ async def test_only_our_services_count(site: Site) -> None:
     await site.admin.patch(SERVICES, "served", {"status": status}, "default", part="status")
 
     async def pending() -> list[str]:
-        return [service.name.partition("/")[2] for service in await services.read_pending(site.daemon)]
+        problems = await services.read_problems(site.daemon)
+        return [service.name.partition("/")[2] for service in problems.pending]
 
     assert ("default/own",) == (await site.only("service-pending", "apply -k deploy/services")).services
     await site.admin.create(CONFIG_MAPS, {"metadata": {"name": SETTINGS}}, NAMESPACE)

@@ -42,6 +42,7 @@ KINDS = (
     *(services.CONTROLLER_DOWN, services.PENDING, nodes.DAEMON_MISSING),
     *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, enforcement.POLICIES, UNCHECKED),
     *(migration.PENDING, SERVICE_UNANNOUNCED, sandboxes.POD_STUCK),
+    *(services.SERVICE_DEGRADED, services.FINALIZER_LEFT),
 )
 """The kinds of findings that a scan can produce, except `NO_ANSWER`."""
 SCAN_TIMEOUT_S = 8.0
@@ -107,7 +108,7 @@ async def scan_cluster(
             run_check("the DaemonSet", get_or_none(client, DAEMON_SETS, DAEMON_SET, namespace), None)
         )
         controller = start(run_check("the controller", read_controller(client), ControllerState()))
-        pending = start(run_check("Services", services.read_pending(client), []))
+        balanced = start(run_check("Services", services.read_problems(client), services.ServiceProblems()))
         states = start(run_check("Nodes", nodes.read_nodes(client, members.unreachable), {}))
         newcomers = start(
             run_check("Nodes", with_daemons(nodes.read_newcomers, members.names), nodes.Newcomers())
@@ -134,7 +135,8 @@ async def scan_cluster(
         *_failure_findings(failures, namespace),
         *_add_pending_removals([*node_findings, *_earlier_identity_findings(members)], members),
         *sandboxes.findings(stuck.result(), explained_nodes, namespace),
-        *services.findings(controller.result(), pending.result(), namespace),
+        *services.findings(controller.result(), balanced.result().pending, namespace),
+        *balanced.result().warnings,
         *(finding for task in others for finding in task.result()),
     ]
 

@@ -1,5 +1,5 @@
 """
-Finds the Services that weaveipam should serve, but that have no address.
+Finds the Services that weaveipam should serve, but that have no address, are degraded, or cannot be deleted.
 
 This module also reports a controller that is down, because that may be the cause.
 """
@@ -13,12 +13,14 @@ from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
-from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none
+from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_classes import CLASSES, served_classes
+from weaveipam.kube.service_finalizers import leftover_finalizers, removal_command
 from weaveipam.kube.service_status import (
     ASSIGNED,
+    DEGRADED,
     FOREIGN_STATUS,
     LOAD_BALANCERS,
     SERVICES,
@@ -27,6 +29,9 @@ from weaveipam.kube.service_status import (
 )
 
 CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
+SERVICE_DEGRADED, FINALIZER_LEFT = "service-degraded", "service-finalizer-left"
+DELETION_S = 30.0
+"""Seconds for which a deleted Service may wait for another load balancer before it is reported."""
 REASONS_MAX = 5
 """The most rejection reasons that get their own finding. One more finding covers the remaining Services."""
 MESSAGE_CHARACTERS_MAX = 700
@@ -44,6 +49,7 @@ _CURES = {
     "ManagerRefused": "Repair the address manager of the group",
 }
 _OTHER_CURE = "Correct the Service, or its pool or group"
+_DEGRADED_CURE = "The Service keeps its current addresses until you change it."
 
 
 class Pending(NamedTuple):
@@ -60,8 +66,16 @@ class Pending(NamedTuple):
     message: str = ""
 
 
-async def read_pending(client: Client) -> list[Pending]:
-    """Returns the pending Services that only weaveipam would serve, sorted. API client errors propagate."""
+class ServiceProblems(NamedTuple):
+    """What is wrong with the Services that only weaveipam would serve, sorted by Service."""
+
+    pending: Sequence[Pending] = ()
+    warnings: Sequence[Finding] = ()
+    """The findings about Services that are degraded, or that a finalizer keeps."""
+
+
+async def read_problems(client: Client, deletion_s: float = DELETION_S) -> ServiceProblems:
+    """Returns the problems of all Services, which it lists once. API client errors propagate."""
     settings = await get_or_none(client, CONFIG_MAPS, SETTINGS, client.access.namespace)
     classes = {CLASSES[0]} if settings is None else served_classes(settings.get("data") or {})
 
@@ -70,13 +84,45 @@ async def read_pending(client: Client) -> list[Pending]:
         is_ours = spec.get("type") == "LoadBalancer" and spec.get("loadBalancerClass", "") in classes
         has_address = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress")
         is_assigned = has_address and condition.get("reason") != FOREIGN_STATUS
-        if not is_ours or is_assigned or "deletionTimestamp" in metadata:
+        if not is_ours:
             return {}
+        if is_assigned or "deletionTimestamp" in metadata:
+            warning = _warning(item, deletion_s)
+            return {"warning": warning} if warning else {}
         why = (condition["reason"], condition["message"]) if condition.get("status") == "False" else ()
         name, pending_s = f"{metadata['namespace']}/{metadata['name']}", min(age_s(item), age_s(settings))
         return {"pending": Pending(name, pending_s, settings is not None, *why)}
 
-    return sorted(item["pending"] for item in await list_load_balancers(client, keep))
+    items = await list_load_balancers(client, keep)
+    pending, warnings = (sorted(item[key] for item in items if key in item) for key in ("pending", "warning"))
+    return ServiceProblems(pending, list(_summarize(warnings)))
+
+
+def _warning(item: Object, deletion_s: float) -> Finding | None:
+    """Returns the finding for a Service that is degraded, or whose deletion a leftover finalizer blocks."""
+    metadata = item["metadata"]
+    name = f"{metadata['namespace']}/{metadata['name']}"
+    if deleted_at := metadata.get("deletionTimestamp"):
+        finalizers = ", ".join(leftover_finalizers(item))
+        if not finalizers or seconds_since(deleted_at) < deletion_s:
+            return None
+        cure = f"If the load balancer that added the finalizer is gone, run `{removal_command(item)}`."
+        cause = f"Service {name} is deleted, but the finalizer {finalizers} keeps it and its address."
+        return Finding(FINALIZER_LEFT, cure, cause, services=(name,), subject=name)
+    if condition := condition_of(item, DEGRADED):
+        cause = f"Service {name} is degraded: {condition['message'][:MESSAGE_CHARACTERS_MAX]}"
+        return Finding(SERVICE_DEGRADED, _DEGRADED_CURE, cause, services=(name,), subject=name)
+    return None
+
+
+def _summarize(warnings: Sequence[Finding]) -> Iterator[Finding]:
+    """Yields the first `REASONS_MAX` findings of each kind, and one that lists the remaining Services."""
+    for kind in (FINALIZER_LEFT, SERVICE_DEGRADED):
+        of_kind = [finding for finding in warnings if finding.kind == kind]
+        yield from of_kind[:REASONS_MAX]
+        if rest := tuple(finding.subject for finding in of_kind[REASONS_MAX:]):
+            cause = f"More Services have such a problem: {listed(rest)}."
+            yield Finding(kind, "Run `kubectl describe service` for each.", cause, services=rest)
 
 
 async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:

@@ -84,6 +84,12 @@ def test_rules_hold(copy: Path) -> None:
             "its client",
             id="controller-knows-daemon",
         ),
+        pytest.param(
+            "weaveipam/cli/records/results.py",
+            "import weaveipam.cli.records.claimer",
+            "without cycles",
+            id="cycle-in-cli",
+        ),
         pytest.param("weaveipam/config/config.py", "import netaddr", "netaddr lives", id="second-netaddr"),
         pytest.param(
             "weaveipam/daemon/http/application.py", "import msgpack", "msgpack lives", id="second-msgpack"

@@ -18,13 +18,13 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any
 
 from ring.address import Family, Range, format_address, meeting, parse_range, subtract, union
 from weaveipam.cli.common import ask
 from weaveipam.cli.records.listing import AllocationIndex, ready_status
 from weaveipam.cli.records.prefetch import dense_blocks
-from weaveipam.cli.records.results import Result
+from weaveipam.cli.records.results import Claim, Result
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason
@@ -35,15 +35,6 @@ from weaveipam.integrations.migration.range_index import RangeIndex, Ranges
 
 TEMPORARY_KEY_TTL_S = 60
 """Seconds after which a temporary key releases its sticky name, in case the command is interrupted."""
-
-
-class Claim(NamedTuple):
-    """A request for an allocation, and the node that should receive it."""
-
-    node: str
-    body: dict[str, Any]
-    release: bool
-    """Whether to release the key afterwards, which leaves its sticky name idle."""
 
 
 class RecordClaimer:

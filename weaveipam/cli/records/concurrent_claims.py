@@ -19,8 +19,7 @@ from typing import Any, TypeVar
 
 from weaveipam.cli.common import Failure, Unreachable, client, require_daemon
 from weaveipam.cli.output import StepCounter
-from weaveipam.cli.records.claimer import Claim
-from weaveipam.cli.records.results import Result
+from weaveipam.cli.records.results import Claim, Result
 from weaveipam.client.async_transport import CONNECTIONS_MAX, AsyncTransport
 from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.client.sync_transport import target_of

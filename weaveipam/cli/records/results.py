@@ -1,9 +1,18 @@
-"""The result of restoring or importing one entry: a network, a pool or an allocation."""
+"""A claim, and the result of restoring or importing one entry: a network, a pool or an allocation."""
 
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+
+class Claim(NamedTuple):
+    """A request for an allocation, and the node that should receive it."""
+
+    node: str
+    body: dict[str, Any]
+    release: bool
+    """Whether to release the key afterwards, which leaves its sticky name idle."""
 
 
 class Outcome(StrEnum):

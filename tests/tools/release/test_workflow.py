@@ -53,13 +53,13 @@ def test_each_job_has_the_least_rights() -> None:
 
 
 def test_nothing_is_published_before_the_tests() -> None:
-    """The quick tests on the oldest and newest supported Python, and all of `.ci/run`, gate a release."""
+    """The quick tests on the oldest and newest Python, `.ci/run` and the image tests gate a release."""
     jobs = workflow()["jobs"]
     tests = yaml.safe_load((ROOT / jobs["test"]["uses"]).read_text())["jobs"]["test"]
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
 
     assert [None, None, ["test", "ci"], "image", "files"] == [job.get("needs") for job in jobs.values()]
-    assert {"command": ".ci/run"} == jobs["ci"]["with"]
+    assert {"command": ".ci/run && make image && .ci/run image"} == jobs["ci"]["with"]
     assert [oldest, newest] == tests["strategy"]["matrix"]["python"]
 
 

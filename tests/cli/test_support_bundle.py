@@ -30,6 +30,7 @@ SHOWN = (
     ("allocations", "--all", "--namespace", "db"),
     ("lookup", "cni/web/eth0"),
     ("lookup", "db/web-0"),
+    ("lookup", "shop"),
     ("lookup", "10.32.0.2"),
     ("lookup", "10.32.0.9"),
     ("check", "--all"),
@@ -89,6 +90,8 @@ def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
         wait_settled(running)
         body = {"key": "cni/web/eth0", "labels": {"namespace": "db", "pod": "web-0"}}
         running.ask("POST", "/v1/allocations", body)
+        podman = {"key": "cni/podman/eth0", "address": "10.32.0.77", "labels": {"pod": "shop"}}
+        running.ask("POST", "/v1/allocations", podman)
         yield running
 
 

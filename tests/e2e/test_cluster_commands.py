@@ -10,6 +10,7 @@ import pytest
 
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
+from weaveipam import Client
 
 pytestmark = pytest.mark.slow
 
@@ -42,6 +43,22 @@ def test_any_node_shows_who_has_an_address(trio: Cluster) -> None:
     elsewhere, here = (ask(trio, node, "lookup", address) for node in "ab")
     assert (None, "b") == (elsewhere["allocation"], elsewhere["owner"])
     assert "cni/web/eth0" == here["allocation"]["key"]
+
+
+@pytest.mark.parametrize(
+    ("key", "label"), [("cni/podman/4f2a/eth0", "pod"), ("docker/auto/4f2a", "container")]
+)
+def test_containers_are_known_by_name(trio: Cluster, key: str, label: str) -> None:
+    """`lookup` and `allocations` know another node's Podman or Docker container, but a key comes first."""
+    name, client = f"shop-{label}", Client(trio.daemons["b"].socket)
+    client.allocate(key, labels={label: name})
+    assert name == run(trio, "a", "lookup", name).stdout.splitlines()[1].split()[1]
+    assert f" {name} " in run(trio, "a", "allocations", "--all").stdout
+
+    client.allocate(name)
+    assert [name] == [found["key"] for found in ask(trio, "a", "lookup", name)["found"]]
+    client.release(name)
+    client.release(key)
 
 
 @pytest.mark.parametrize(

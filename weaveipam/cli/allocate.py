@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.allocations import allocation_table, user_of
+from weaveipam.cli.allocations import allocation_table
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import (
     Failure,
@@ -24,6 +24,7 @@ from weaveipam.cli.completion import complete_key, complete_member, complete_net
 from weaveipam.cli.output import emit
 from weaveipam.client.silent_members import advice_for, names_of
 from weaveipam.client.sync_transport import path_of, query_of
+from weaveipam.core.protocol.keys import workload_name
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
@@ -245,7 +246,7 @@ def _report_holders(key: str | None, address: str | None, network: str | None) -
     except (Refused, Unreachable):
         return  # no pool contains the address, or the daemon cannot query the cluster right now
     for allocation in document["found"]:
-        if key not in {None, allocation["key"], user_of(allocation)}:
+        if key not in {None, allocation["key"], workload_name(allocation["key"], allocation["labels"])}:
             continue  # the key looks like an address, and that address belongs to a different key
         # Suggest the key that was found, because a pod has a separate key for each interface.
         subject_options = ["--address", subject] if key is None else ["--key", allocation["key"]]

@@ -18,6 +18,7 @@ from weaveipam.cli.completion import complete_key, complete_member, complete_net
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.watch_and_wait import watchable
 from weaveipam.client.sync_transport import path_of, query_of
+from weaveipam.core.protocol.keys import workload_name
 
 ALLOCATION_COLUMNS = (
     "key range pool network prefix_length gateway node? durable+ ttl+ expires_at+ since+ labels?"
@@ -95,8 +96,8 @@ def lookup(subject: str, network: str | None) -> None:
     """
     Look up an allocation by address, key or pod.
 
-    Specify a pod as NAMESPACE/POD. The command searches all daemons. If the address is not allocated, it
-    shows which daemon owns the address.
+    Specify a pod as NAMESPACE/POD, and a Docker or Podman container by its name. The command searches all
+    daemons. If the address is not allocated, it shows which daemon owns the address.
     """
     document = ask_cluster("GET", path_of("v1", "cluster", "lookup", subject), network=network)
     if document["found"]:
@@ -130,7 +131,7 @@ def _describe_not_found(subject: str) -> str:
     if address is not None:
         return f"a key {subject}. To look up the address: weaveipam lookup {address}"
     if "/" not in subject:
-        return f"a key {subject}. To find a pod: weaveipam lookup NAMESPACE/POD"
+        return f"a key or container {subject}. To find a pod: weaveipam lookup NAMESPACE/POD"
     return f"a key or pod {subject}. To list all: weaveipam allocations --all"
 
 
@@ -150,15 +151,6 @@ def allocation_table(allocations: Iterable[Mapping[str, Any]]) -> Table:
 def allocation_rows(allocations: Iterable[Mapping[str, Any]]) -> Iterator[dict[str, Any]]:
     """Yields one row for each address, which combines its fields with those of its allocation."""
     for allocation in allocations:
+        name = workload_name(allocation["key"], allocation["labels"])
         for address in allocation["addresses"]:
-            yield {**allocation, "pod_or_key": user_of(allocation), **address}
-
-
-def user_of(allocation: Mapping[str, Any]) -> str:
-    """Returns what uses an allocation: a pod as `NAMESPACE/POD`, a Docker container, or else the key."""
-    labels = allocation["labels"]
-    if "namespace" in labels and "pod" in labels:
-        return f"{labels['namespace']}/{labels['pod']}"
-    if "container" in labels and allocation["key"].startswith("docker/"):
-        return str(labels["container"])
-    return str(allocation["key"])
+            yield {**allocation, "pod_or_key": name, **address}

@@ -69,7 +69,7 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     path = path_of("v1", "cluster", "history", subject)
     document = ask_cluster("GET", path, at=first, until=last or _END_OF_TIME)
     rows = [
-        _with_client_name(row)
+        _with_service_name(row)
         for row in allocation_rows({**entry, **entry["allocation"]} for entry in document["entries"])
     ]
     network = "network" if any(row["network"] != DEFAULT_NETWORK for row in rows) else "network+"
@@ -94,13 +94,11 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
         note(f"for a pod or Service, use: weaveipam history NAMESPACE/{subject}")
 
 
-def _with_client_name(row: dict[str, Any]) -> dict[str, Any]:
-    """Returns the row with the name of its Service or Podman container, if any, in place of the key."""
+def _with_service_name(row: dict[str, Any]) -> dict[str, Any]:
+    """Returns the row with the name of its Service, if any, in place of the key."""
     labels = row["labels"]
     if "namespace" in labels and "service" in labels:
         return {**row, "pod_or_key": f"{labels['namespace']}/{labels['service']}"}
-    if "pod" in labels and "namespace" not in labels:
-        return {**row, "pod_or_key": labels["pod"]}
     return row
 
 

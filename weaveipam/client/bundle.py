@@ -17,6 +17,7 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from ring.address import Family, parse_address, parse_range
+from weaveipam.core.protocol.keys import workload_name
 
 LOOKUP = "/v1/cluster/lookup/"
 NOTES = "notes.json"
@@ -107,28 +108,26 @@ class Bundle:
         ]
 
     def _lookup(self, subject: str, network: str | None) -> dict[str, Any]:
-        """Builds the response to a cluster-wide lookup of an address, a key or a pod."""
+        """Builds the response to a cluster-wide lookup of an address, a key, a pod or a container."""
         in_network = [found for found in self._allocations if network in {None, found["network"]}]
         try:
             address = parse_address(subject)
         except ValueError:
-            found = [
-                allocation for allocation in in_network if subject in {allocation["key"], _pod_of(allocation)}
+            matches = [allocation for allocation in in_network if subject == allocation["key"]]
+            found = matches or [
+                allocation
+                for allocation in in_network
+                if subject == workload_name(allocation["key"], allocation["labels"])
             ]
             location: dict[str, Any] = dict.fromkeys(("pool", "owner", "owner_incarnation"))
         else:
-            found = [
+            found = matches = [
                 allocation for allocation in in_network if _rows_containing(allocation["addresses"], address)
             ]
             location = self._locate(address, network or "default")
             if location["pool"] is None and not found:
                 raise BundleError(f"{subject} is in no pool of network {network or 'default'}")
-        own_matches = (
-            allocation
-            for allocation in found
-            if allocation["node"] == self.notes["node"] and subject != _pod_of(allocation)
-        )
-        local = next(own_matches, None)
+        local = next((allocation for allocation in matches if allocation["node"] == self.notes["node"]), None)
         if local is not None:
             if location["pool"] is None:
                 location = {"pool": local["addresses"][0]["pool"], "owner": local["node"]}
@@ -157,11 +156,6 @@ class Bundle:
 def read_bundle(path: str) -> Bundle:
     """Reads a bundle and caches it for a command's later requests. Raises BundleError if it is invalid."""
     return Bundle(Path(path))
-
-
-def _pod_of(allocation: Mapping[str, Any]) -> str:
-    labels = allocation["labels"]
-    return f"{labels.get('namespace')}/{labels.get('pod')}"
 
 
 def _rows_containing(

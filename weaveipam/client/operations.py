@@ -270,7 +270,7 @@ def lookup(
     Looks up the allocations of an address, a key or a pod in the whole cluster.
 
     Args:
-        subject: An IP address, a key, or a pod as `NAMESPACE/POD`.
+        subject: An IP address, a key, a pod as `NAMESPACE/POD`, or a Docker or Podman container's name.
         network: The network to search. Defaults to `default` for an address, and to all networks for a key.
         local: Whether to query only the daemon that you are connected to. A local lookup cannot find pods,
             and searches for a key in only one network.

@@ -12,6 +12,7 @@ allocates addresses under them. For encryption keys, see `keyring`.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from ring.address import Family, format_address
 
@@ -105,6 +106,22 @@ def claim_of_name(name: str) -> tuple[str, str] | None:
     """
     match = _CLAIM.fullmatch(name)
     return (match[1], match[2]) if match else None
+
+
+def workload_name(key: str, labels: Mapping[str, str]) -> str:
+    """
+    Returns what uses an allocation: a pod as `NAMESPACE/POD`, a container by its name, or else the key.
+
+    Podman passes a container's name as the pod name, without a namespace.
+
+    >>> workload_name("cni/podman/4f2a/eth0", {"pod": "web"})
+    'web'
+    """
+    if "pod" in labels:
+        return f"{labels['namespace']}/{labels['pod']}" if "namespace" in labels else labels["pod"]
+    if "container" in labels and key.startswith("docker/"):
+        return labels["container"]
+    return key
 
 
 OWN_PREFIXES = (

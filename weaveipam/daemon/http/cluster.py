@@ -19,9 +19,10 @@ from ring.address import Family, format_address
 from ring.ring import Peer
 from weaveipam.client import responses
 from weaveipam.client.cluster_problems import combine, problem_document, restart_suspects
+from weaveipam.core.protocol.keys import workload_name
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
-from weaveipam.core.protocol.requests.history import ENDED_MAX, FOREVER, GetHistory, History
+from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, ENDED_MAX, FOREVER, GetHistory, History
 from weaveipam.core.protocol.requests.network import Depth, Inspection
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import (
@@ -87,7 +88,7 @@ class _Handlers:
     ask: Ask
 
     async def lookup(self, request: web.Request, params: Fields) -> web.Response:
-        """Looks up an address, a key or a pod on all members that may have it."""
+        """Looks up an address, a key, a pod or a container on all members that may have it."""
         lookup_request = schema.lookup_request(request.match_info["subject"], params.get("network"))
         local = await self.ask(lookup_request)
         if lookup_request.address is not None:
@@ -103,9 +104,37 @@ class _Handlers:
         allocations = [
             document for response in replies.responses for document in _allocation_documents(response)
         ]
-        return as_json(
-            responses.ClusterFinding(**finding, found=allocations, unanswered=unanswered_members(replies))
+        unanswered = unanswered_members(replies)
+        if not allocations and query.key is not None and "/" not in query.key:
+            allocations, silent = await self._find_containers(query, replies, params["wait"])
+            unanswered += silent
+        return as_json(responses.ClusterFinding(**finding, found=allocations, unanswered=unanswered))
+
+    async def _find_containers(
+        self, query: GetAllocations, replies: MemberResponses, wait_s: float
+    ) -> tuple[list[responses.Allocation], list[responses.SilentMember]]:
+        """
+        Returns the allocations of the containers named `query.key`, and the members that did not respond.
+
+        Only the members that have served `query` in `replies` are asked, so that none is waited for twice.
+        """
+        names = tuple(each.peer.name for each in replies.responses if isinstance(each.response, Allocations))
+        if not names:
+            return [], []
+        queries = (
+            GetAllocations(network=query.network, labels=((label, query.key or ""),))
+            for label in ("pod", CONTAINER_LABEL)
         )
+        results = await asyncio.gather(*(self._ask_members(AskMembers(q, names, wait_s)) for q in queries))
+        found = {
+            (document["node"], document["network"], document["key"]): document
+            for result in results
+            for response in result.responses
+            for document in _allocation_documents(response)
+            if workload_name(document["key"], document["labels"]) == query.key
+        }
+        silent = {member["name"]: member for result in results for member in unanswered_members(result)}
+        return list(found.values()), list(silent.values())
 
     async def history(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the merged allocation history of all members."""

@@ -146,7 +146,9 @@ _CLUSTER = {
             **_MEMBERS,
         },
         variables={
-            "subject": schema.KEY.with_description(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")
+            "subject": schema.KEY.with_description(
+                f"An address, a key, `NAMESPACE/POD`, or a container's name. {_SLASHES}"
+            )
         },
         refusals=(404,),
     ),

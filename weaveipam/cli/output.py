@@ -12,16 +12,18 @@ import os
 import re
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
 from shutil import get_terminal_size
 from textwrap import wrap
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from weaveipam.cli.common import Failure, note, output_format
 from weaveipam.cli.flags import JSONPATH
 from weaveipam.core.protocol.wording import short_count
+
+T = TypeVar("T")
 
 PROGRESS_S = 2.0
 """Seconds between progress messages."""
@@ -65,6 +67,14 @@ class StepCounter:
         if time.monotonic() - self._printed_at >= PROGRESS_S:
             self._printed_at = time.monotonic()
             note(f"{self._count} {self._text}")
+
+
+def with_progress(items: Collection[T], text: str) -> Iterator[T]:
+    """Yields the items, and reports the progress of a long loop as `COUNT of TOTAL text`."""
+    progress = StepCounter(f"of {len(items)} {text}")
+    for item in items:
+        yield item
+        progress.step()
 
 
 def emit(document: object, *tables: Table, facts: Mapping[str, Any] | None = None) -> None:

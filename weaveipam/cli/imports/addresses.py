@@ -16,7 +16,7 @@ from typing import Any
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address
 from weaveipam.cli.common import Failure, ask
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Table, emit, with_progress
 from weaveipam.cli.records import results
 from weaveipam.cli.records.claimer import local_claimer
 from weaveipam.cli.records.results import Result
@@ -85,7 +85,7 @@ def claim_all(
             raise ValueError("the name of the CNI network is not recorded. Add --cni-network NAME")
         return attachment_key(network, entry.container_id, entry.ifname or options.ifname)
 
-    claims, faults = claims_of(findings.entries, key_of)
+    claims, faults = claims_of(with_progress(findings.entries, "addresses grouped by key"), key_of)
     rows = []
     for fault in (*findings.faults, *faults):
         address = None if fault.address is None else format_address(*fault.address)
@@ -94,9 +94,9 @@ def claim_all(
         return rows
     claimer = local_claimer(dry_run=options.dry_run, only_pool=options.pool)
     existing = [replace(record, node=claimer.node) for record in read_records(ask("GET", "/v1/allocations"))]
-    records = [_as_record(claim, options) for claim in claims]
+    records = [_as_record(claim, options) for claim in with_progress(claims, "keys prepared")]
     claimed = claimer.claim_addresses(records, existing, Ranges(planned))
-    for claim, record in zip(claims, records, strict=True):
+    for claim, record in zip(with_progress(claims, "results collected"), records, strict=True):
         for recorded, (_, where) in zip(record.addresses, claim.places, strict=True):
             rows.append(result_row(str(recorded), claim.key, claimed[recorded], where))
     return rows

@@ -16,13 +16,16 @@ from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools
+from weaveipam.cli.output import StepCounter, with_progress
 from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
 from weaveipam.integrations.migration.address_list import read_list
 from weaveipam.integrations.migration.entries import Findings, FormatError
 from weaveipam.integrations.migration.weave import read_weave
 
-FILE_BYTES_MAX = 256 << 20
-"""The size limit for a file that is read into memory. Weave Net needs a few hundred bytes per address."""
+FILE_MIB_MAX = 256
+"""The size limit for the file of another IPAM. Weave Net needs a few hundred bytes per address."""
+LIST_MIB_DEFAULT = 8
+"""The default size limit for a list of addresses, whose short lines need far more memory than disk space."""
 FILES_MAX = 1 << 20
 """The maximum number of files in a directory. host-local writes one file for each address on the host."""
 
@@ -77,7 +80,8 @@ def from_host_local(*, directory: Path, cni_network: str | None, **options: Any)
     DIR is host-local's data directory for one network. The allocations get the keys that the weaveipam CNI
     plugin would use for the same containers, so deleting a container releases its addresses.
     """
-    heads = ((path, _read_head(path, hostlocal.FILE_BYTES_MAX + 1)) for path in _list_files(directory))
+    paths = with_progress(_list_files(directory), "files read")
+    heads = ((path, _read_head(path, hostlocal.FILE_BYTES_MAX + 1)) for path in paths)
     findings = hostlocal.read_directory(
         (path.name, str(path), head) for path, head in heads if head is not None
     )
@@ -116,7 +120,15 @@ def from_weave(*, file: Any, **options: Any) -> None:
 @imports.command("addresses")
 @click.argument("file", metavar="FILE", type=click.File("rb"))
 @_options
-def from_addresses(*, file: Any, **options: Any) -> None:
+@click.option(
+    "--max-size",
+    metavar="MIB",
+    type=click.IntRange(min=1),
+    default=LIST_MIB_DEFAULT,
+    show_default=True,
+    help="The size limit of the file, in MiB. A larger file needs more memory.",
+)
+def from_addresses(*, file: Any, max_size: int, **options: Any) -> None:
     """
     Import a list of addresses from a text, CSV or JSON file.
 
@@ -126,11 +138,12 @@ def from_addresses(*, file: Any, **options: Any) -> None:
     output of `weaveipam allocations -o json` is imported with its labels and sticky names. Use - as FILE for
     standard input.
     """
-    content, import_options = _read_all(file), ImportOptions(cni_network="", ifname="", **options)
+    content = _read_all(file, max_size, "raise the limit with --max-size, or import the file in parts")
+    import_options = ImportOptions(cni_network="", ifname="", **options)
     if is_json(content):
         import_allocations(content, file.name, import_options)
     else:
-        _claim(read_list(content, file.name), import_options)
+        _claim(read_list(content, file.name, StepCounter("lines read").step), import_options)
 
 
 _object_files = click.argument("files", metavar="[FILE]...", type=click.File("rb"), nargs=-1)
@@ -274,16 +287,25 @@ def _read_head(path: Path, size_bytes: int) -> bytes | None:
         raise Failure(f"cannot read {path}: {error.strerror}") from None
 
 
-def _read_all(file: Any) -> bytes:
-    """Reads an entire file. Warns if it is empty, and raises `Failure` if it is unreadable or too large."""
+def _read_all(file: Any, max_size_mib: int = FILE_MIB_MAX, *advice: str) -> bytes:
+    """
+    Reads an entire file, and warns if it is empty.
+
+    Raises:
+        Failure: the file is unreadable, or larger than the limit. The latter error includes `advice`.
+    """
+    content = bytearray()
     try:
-        content = file.read(FILE_BYTES_MAX + 1)
+        while piece := file.read(1 << 20):
+            content += piece
+            if len(content) > max_size_mib << 20:
+                raise Failure(f"{file.name} is larger than the limit of {max_size_mib} MiB", *advice)
+            if len(piece) < 1 << 20:
+                break  # another read from a terminal would wait for a second Ctrl-D
     except OSError as error:
         raise Failure(f"cannot read {file.name}: {error.strerror}") from None
     if not content.strip():
         click.echo(
             f"{file.name} is empty. If it comes from a daemon, check that the daemon is running", err=True
         )
-    if len(content) > FILE_BYTES_MAX:
-        raise Failure(f"{file.name} has more than {FILE_BYTES_MAX} bytes")
     return bytes(content)

@@ -22,6 +22,7 @@ from typing import Any
 
 from ring.address import Family, Range, format_address, meeting, parse_range, subtract, union
 from weaveipam.cli.common import ask
+from weaveipam.cli.output import with_progress
 from weaveipam.cli.records.listing import AllocationIndex, ready_status
 from weaveipam.cli.records.prefetch import dense_blocks
 from weaveipam.cli.records.results import Claim, Result
@@ -99,7 +100,8 @@ class RecordClaimer:
         renamed = list(self._with_unique_keys(records))
         results: dict[int, Result] = {}
         missing: list[tuple[int, AllocationRecord]] = []
-        for index, record in sorted(enumerate(renamed), key=lambda pair: pair[1].addresses):
+        by_address = sorted(enumerate(renamed), key=lambda pair: pair[1].addresses)
+        for index, record in with_progress(by_address, "allocations checked"):
             result = self._compare(record, records[index], allocations)
             if result is None and not allocations.of_addresses(record):
                 result = self._check(record)
@@ -132,7 +134,7 @@ class RecordClaimer:
         allocations = AllocationIndex(existing)
         results: dict[RecordedRange, Result] = {}
         missing: list[AllocationRecord] = []
-        for record in records:
+        for record in with_progress(records, "allocations checked"):
             for address in record.addresses:
                 results[address] = self._predict_address(
                     replace(record, addresses=(address,)), allocations, planned

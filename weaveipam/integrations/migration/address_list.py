@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import csv
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -71,7 +71,7 @@ class _Header(NamedTuple):
         return key is not None and all(key < index for index in self.columns.addresses)
 
 
-def read_list(text: bytes, name: str) -> Findings:
+def read_list(text: bytes, name: str, on_line: Callable[[], None] = lambda: None) -> Findings:
     """
     Parses an address list. Empty lines, and comments that start with `# `, are ignored.
 
@@ -85,6 +85,7 @@ def read_list(text: bytes, name: str) -> Findings:
     Args:
         text: The file's content, in an encoding that `decode_text` supports.
         name: The file's name, for messages.
+        on_line: Called for each line, to report the progress.
     """
     try:
         numbered = list(enumerate(decode_text(text, lenient=True).split("\n"), 1))
@@ -96,6 +97,7 @@ def read_list(text: bytes, name: str) -> Findings:
     faults: list[Fault] = []
     header: _Header | None = None
     for number, line in lines:
+        on_line()
         where = f"{name}:{number}"
         if line.lstrip().startswith("#") or _SEPARATOR_LINE.fullmatch(line):
             continue

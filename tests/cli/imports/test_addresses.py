@@ -193,11 +193,11 @@ def test_an_invalid_network_name_fails_for_each_address(place: Path, tmp_path: P
 def test_a_large_list_needs_a_higher_limit(place: Path, tmp_path: Path) -> None:
     """A list over the limit imports nothing and names `--max-size`, with which it is read to its end."""
     file = tmp_path / "large.txt"
-    file.write_text(f"10.32.0.5 head\n# {'x' * (8 << 20)}\n10.32.0.6 tail\n")
+    file.write_text(f"10.32.0.5 head\n# {'x' * (1 << 20)}\n10.32.0.6 tail\n")
 
-    status, _, error = run(place, "import", "addresses", str(file))
+    status, _, error = run(place, "import", "addresses", str(file), "--max-size", "1")
     assert (1, {}) == (status, allocated(place))
-    assert "limit of 8 MiB" in error
+    assert "limit of 1 MiB" in error
     assert "--max-size" in error
     assert 0 == run(place, "import", "addresses", str(file), "--max-size", "9" * 30)[0]
     assert {"head": ["10.32.0.5"], "tail": ["10.32.0.6"]} == allocated(place)

@@ -24,7 +24,7 @@ from weaveipam.integrations.migration.weave import read_weave
 
 FILE_MIB_MAX = 256
 """The size limit for the file of another IPAM. Weave Net needs a few hundred bytes per address."""
-LIST_MIB_DEFAULT = 8
+LIST_MIB_DEFAULT = 64
 """The default size limit for a list of addresses, whose short lines need far more memory than disk space."""
 FILES_MAX = 1 << 20
 """The maximum number of files in a directory. host-local writes one file for each address on the host."""

@@ -256,3 +256,17 @@ def test_no_suggested_list_names_a_node_that_is_off() -> None:
     it.run(10)
 
     assert it.answer("e", RemovePeers(tuple("abc"))).detail.endswith("this one knows e,f")
+
+
+def test_members_become_electors_although_the_first_elector_has_missed_their_admission() -> None:
+    """The other electors know the new members, and propose them when the first elector does not."""
+    it = formed("abc")
+    it.drop = lambda _name, send: (
+        send.target.host == "a" and any(isinstance(message, AdmissionRequest) for message in messages(send))
+    )
+    for name in "de":
+        it.add(name, join="b")
+
+    it.run(40)
+
+    assert electors(it, "a") == "abcde"

@@ -17,7 +17,8 @@ the new identity also proposes the removal, and reports its earlier identity whe
 
 **Replacing electors.** The first elector proposes a better set of electors if there is one. If an elector is
 unreachable or leaving, the other electors propose too, because the first elector may not know the member that
-can replace it.
+can replace it. A quorum can also admit members without the first elector, so the others propose to add
+electors if it has not done so after six checks.
 
 **Other maintenance.** The first elector also proposes to mark long-unreachable members as absent, to reclaim
 the addresses of *closed* (removed) members, and to switch an old cluster to majority decisions. `absences.py`
@@ -36,7 +37,7 @@ from weaveipam.core.decisions.attendance import Attendance
 from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.candidacies import Candidacies
 from weaveipam.core.decisions.electors import next_electors
-from weaveipam.core.protocol.decisions import Ballot
+from weaveipam.core.protocol.decisions import ELECTORS_MAX, Ballot
 from weaveipam.core.protocol.effects import SendMessage
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.retry import Retry
@@ -85,6 +86,8 @@ class Housekeeping:
         """The number of consecutive checks that have found the same unfinished ballot."""
         self._departed_checks = 0
         """The number of consecutive checks that have found a member that has left but is not yet removed."""
+        self._too_few_checks = 0
+        """The number of consecutive checks that have found that there could be more electors."""
         self._has_asked = False
         """Whether this member has asked for candidacies since it became the first elector."""
         self._unreachable_checks: dict[Peer, int] = {}
@@ -136,16 +139,19 @@ class Housekeeping:
 
     def would_change_electors(self, now: float) -> bool:
         """Returns whether a decision by the reachable members would choose different electors."""
+        state = self._acceptor.state
+        return state.electors - state.fenced != self._next_electors(now)
+
+    def _next_electors(self, now: float) -> frozenset[Peer]:
         state, candidacies = self._acceptor.state, self._candidacies
-        current = state.electors - state.fenced
         chosen = next_electors(
-            current,
+            state.electors - state.fenced,
             self._participants(),
             candidacies.known(now),
             candidacies.reported_leaving(now),
             self.overdue_electors,
         )
-        return current != frozenset(chosen)
+        return frozenset(chosen)
 
     @property
     def overdue_electors(self) -> frozenset[Peer]:
@@ -267,6 +273,12 @@ class Housekeeping:
         state = self._acceptor.state
         if state.me not in state.electors:
             return False
+        count = len(state.electors)
+        has_too_few = not first and count < ELECTORS_MAX and count < len(self._next_electors(now))
+        self._too_few_checks = self._too_few_checks + 1 if has_too_few else 0
+        if self._too_few_checks >= CHECKS_FOR_OTHERS:
+            self._too_few_checks = 0
+            return True
         candidacies = self._candidacies.known(now)
         leaving = self._candidacies.reported_leaving(now).union(
             member for member in candidacies if candidacies[member].leaving

@@ -16,6 +16,8 @@ INSTALLED := build/wheel
 IMAGE :=
 # The directory in which the wheel's tests run. Concurrent runs need separate directories.
 CHECKOUT := $(INSTALLED)/checkout
+# The environment, the cache and the output of `make docs`.
+DOCS := build/docs
 # The parts that `make sim-nightly` runs.
 PARTS := seeds tests defects coverage
 # What `make kubernetes` installs, and where. Set KUBEBUILDER_ASSETS to use other binaries.
@@ -37,7 +39,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: sim-nightly wheel image release generate lock clean
+.PHONY: sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
 	@echo "make TARGET [ARGS=...]"
@@ -142,6 +144,13 @@ release: $(if $(IMAGE),$(VENV)/compiler $(VENV)/installed) ## build a release in
 	mv build/release dist
 	ls -l dist
 
+# Sphinx reports a problem only when it reads the page, so every build starts from scratch.
+docs: $(DOCS)/installed ## build the manual as a website in build/docs/site, and check its links
+	@rm -rf $(DOCS)/site $(DOCS)/doctrees
+	$(DOCS)/venv/bin/sphinx-build --quiet --fail-on-warning --conf-dir tools/website \
+	  --doctree-dir $(DOCS)/doctrees $(ARGS) . $(DOCS)/site
+	echo "Open file://$(CURDIR)/$(DOCS)/site/index.html"
+
 generate: $(VENV)/installed ## regenerate openapi.json and the generated files in deploy/ and docs/
 	@$(BIN)/python tools/pool_settings.py
 	$(BIN)/python -m tools.cli_reference
@@ -159,6 +168,7 @@ lock: ## regenerate requirements/ from pyproject.toml; ARGS=--upgrade updates th
 	}
 	uv pyproject.toml --group pyproject.toml:dev --output-file requirements/dev.lock
 	uv pyproject.toml --output-file requirements/runtime.lock
+	uv --group pyproject.toml:docs --output-file requirements/docs.lock
 	# These groups are installed on top of the others, so they must pin the same versions.
 	for group in build compiler grpc; do
 	  uv --group pyproject.toml:$$group --constraint requirements/dev.lock \
@@ -238,6 +248,13 @@ $(VENV)/installed: $(VENV)/locked pyproject.toml $(wildcard hatch_build.py cni/n
 	@echo "Installing weaveipam into $(VENV) (editable), and compiling the CNI plugin"
 	$(BIN)/python hatch_build.py || $(MAKE) $(VENV)/compiler
 	$(BIN)/python -m pip install --quiet --no-deps --no-build-isolation --editable .
+	touch $@
+
+$(DOCS)/installed: requirements/docs.lock
+	@$(find_python)
+	echo "Installing Sphinx into $(DOCS)/venv, verified against the hashes in $<"
+	"$$python" -m venv --clear $(DOCS)/venv
+	$(DOCS)/venv/bin/python -m pip install --quiet --require-hashes --no-compile --requirement $<
 	touch $@
 
 # Installs the wheel with its runtime dependencies. The next rule adds the test dependencies.

@@ -73,6 +73,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "sim-nightly",
         "wheel",
         "release",
+        "docs",
         "generate",
         "lock",
         "clean",
@@ -232,9 +233,9 @@ def test_sim_passes_its_arguments(
 
 
 def test_a_package_has_one_version_in_all_locks() -> None:
-    """Locks are installed into one environment, and pip refuses two versions in one call."""
+    """All locks but docs.lock share one environment, and pip refuses two versions in one call."""
     versions: dict[str, set[str]] = {}
-    for lock in (ROOT / "requirements").glob("*.lock"):
+    for lock in set((ROOT / "requirements").glob("*.lock")) - {ROOT / "requirements" / "docs.lock"}:
         for name, version in re.findall(r"^([a-z0-9._-]+)==(\S+)", lock.read_text(), re.MULTILINE):
             versions.setdefault(name, set()).add(version)
 

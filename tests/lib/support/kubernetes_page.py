@@ -51,7 +51,11 @@ spec:
 
 
 def sections(*pages: Path) -> dict[str, list[str]]:
-    """The command blocks of these pages, or of all Kubernetes guides, by the nearest heading."""
+    """
+    The command blocks of these pages, or of all Kubernetes guides, by the nearest heading.
+
+    Only `sh` blocks count. Commands that tests must not run, such as `docker push`, are in `shell` blocks.
+    """
     found = {}
     for page in pages or PAGES:
         for part in re.split(r"^###? ", page.read_text(), flags=re.MULTILINE)[1:]:

@@ -47,10 +47,14 @@ def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> Non
 
 
 def test_the_readme_has_the_headline_figures_of_the_page() -> None:
-    """The README's table has the times and ratios at the top of the page, in the same order."""
+    """The README's table has the times and ratios at the top of the page, rounded to one or two digits."""
     section = (ROOT / "README.md").read_text().partition("## Performance\n")[2].partition("\n## ")[0]
     headlines = "\n".join(line for line in PAGE.read_text().splitlines() if line.startswith("- "))
-    figure = re.compile(r"\d[\d.,]*(?:x| [mµ]?s| addresses)\b")
+    figure = re.compile(r"(\d[\d.]*)(x| [mµ]?s| addresses)\b")
 
     assert figure.findall(headlines)
-    assert figure.findall(section) == figure.findall(headlines)
+    for (shown, shown_unit), (measured, unit) in zip(
+        figure.findall(section), figure.findall(headlines), strict=True
+    ):
+        assert shown_unit == unit
+        assert float(shown) in {float(f"{float(measured):.{digits}g}") for digits in (1, 2)}

@@ -1,4 +1,4 @@
-"""Nodes notice by themselves when pod traffic does not pass between them."""
+"""Nodes notice automatically when pod traffic does not pass between them."""
 
 from __future__ import annotations
 

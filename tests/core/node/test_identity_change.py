@@ -7,12 +7,15 @@ from typing import Any
 import pytest
 
 from ring.address import Family
-from support.cluster import Cluster, MakeCluster, MakePool
+from support.cluster import Cluster, MakeCluster, MakePool, messages
 from weaveipam.core.protocol.codec import encode_record
+from weaveipam.core.protocol.messages.transfer import Grant
 from weaveipam.core.protocol.records import Identity
 from weaveipam.core.protocol.requests import Reason, Refusal
-from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release
+from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.values import MemberState, RingId
+from weaveipam.core.state.sticky_names import name_place
 
 V4 = RingId("default", Family.V4)
 NAMES = ("a", "b", "c", "d")
@@ -221,3 +224,31 @@ def test_a_seed_with_an_empty_store_that_served_alone_learns_it_later(world: Clu
 
     assert "next-life" in world.events("a")
     assert world.status("a").ready
+
+
+def test_a_restored_daemon_survives_the_grant_of_a_name_that_its_disk_still_owns(three: Cluster) -> None:
+    """The grant can arrive before any witness has revealed the rollback."""
+    three.allocate("c", "", Allocate("other", sticky=True))
+    three.run(2)
+    snapshot = dict(three.hosts["c"].disk)
+    pods = (Allocate("pod", sticky=True, name=f"db-{number}") for number in range(100))
+    pod = next(pod for pod in pods if three.running("c")._local.has_received(*name_place(pod)))
+    first = three.allocate("a", "", pod)
+    three.answer("a", Release("pod"))
+    three.run(2)
+    three.lose(Grant)
+    three.ask("c", pod, 0.1)
+    three.crash("c")
+    three.hosts["c"].disk = snapshot
+    three.drop = lambda _name, send: (
+        send.target.host == "c" and not any(isinstance(message, Grant) for message in messages(send))
+    )
+
+    three.start("c")
+    three.run(1.5)
+    three.lose()
+    three.run(10)
+    three.answer("a", RemovePeers(("c",)))
+    three.run(10)
+
+    assert three.allocate("b", "", pod).addresses == first.addresses

@@ -487,14 +487,17 @@ class LocalState:
         before = self.rings[ring]
         change = self.rings.merge(ring, incoming)
         self.changes.gained += ((ring, gained) for gained in change.gained)
-        for lost in change.lost:
+        awaited = self.awaited(change.won)
+        # A restored disk may not know that it gave addresses away, which are now being granted back.
+        returning = subtract(awaited, change.gained) if awaited else ()
+        for lost in (*change.lost, *returning):
             self.changes.lost = True
             for owned in subtract([lost], self.awaited(before.within(lost))):
                 self.pools.lose(ring, owned)
             for allocation in self.allocations.within(ring, lost):
                 self.foreign.add(allocation)
         self.foreign.changed = self.foreign.changed or bool(self.foreign and change.won)
-        for gained in subtract(change.gained, self.awaited(change.won)):
+        for gained in subtract(change.gained, awaited):
             self._gain(ring, gained)
         if change.gained:
             self.foreign.drop_owned(self.has_received, ring, change.gained)

@@ -231,7 +231,7 @@ DEFECTS = (
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
         Mutation(WaitingClients.of_response, "(owner, request) in waiting.asked", "True"),
         caught_by="keys",
-        seed=40,
+        seed=69,
         nodes=3,
         minutes=0.1,
         faults=("late",),
@@ -407,7 +407,7 @@ DEFECTS = (
         "A statement of the present owner counts whatever its token: an old packet takes a change back.",
         Mutation(_wins, "new[2:] > old[2:]", "new[2:] > old[2:] or new.author == old.owner"),
         caught_by="ownership convergence uniqueness",
-        seed=12,
+        seed=13,
     ),
     defect(
         "merge-prefers-older",
@@ -432,7 +432,7 @@ DEFECTS = (
         "A daemon does not ask whether others have lower addresses of a sequential pool.",
         Mutation(SequentialSearches.is_lowest, "self._donors.donors_below(..., ...)", "False"),
         caught_by="sequential",
-        seed=13,
+        seed=32,
     ),
     defect(
         "ownership-not-stored",
@@ -474,7 +474,7 @@ DEFECTS = (
         "A daemon that serves does not learn who owns what by anti-entropy.",
         Mutation(AntiEntropy.receive, "message.runs", "() if self._manager.serving else message.runs"),
         caught_by="convergence",
-        seed=3,
+        seed=7,
     ),
     defect(
         "repeat-answered-anew",
@@ -548,7 +548,7 @@ DEFECTS = (
         Mutation(AllocationManager.put_back, "pool_space.space.add(...)", "None"),
         Mutation(AllocationManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
-        seed=8,
+        seed=13,
     ),
     defect(
         "time-begins-half-over",
@@ -578,7 +578,7 @@ DEFECTS = (
         "A member that catches up still owns the unused names and the addresses that decisions took from it.",
         Mutation(Acceptor.adopt, "RULES.missed_statements(config.statements)", "()"),
         caught_by="ownership",
-        seed=4,
+        seed=8,
         faults=("pools", "partition", "crash"),
     ),
     defect(

@@ -15,7 +15,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.values import MemberState, RingId
-from weaveipam.core.state.sticky_names import name_place
+from weaveipam.core.state.sticky_names import name_address
 
 V4 = RingId("default", Family.V4)
 NAMES = ("a", "b", "c", "d")
@@ -232,7 +232,8 @@ def test_a_restored_daemon_survives_the_grant_of_a_name_that_its_disk_still_owns
     three.run(2)
     snapshot = dict(three.hosts["c"].disk)
     pods = (Allocate("pod", sticky=True, name=f"db-{number}") for number in range(100))
-    pod = next(pod for pod in pods if three.running("c")._local.has_received(*name_place(pod)))
+    ring, local = RingId("default", Family.V6), three.running("c")._local
+    pod = next(pod for pod in pods if local.has_received(ring, name_address(pod.name)))
     first = three.allocate("a", "", pod)
     three.answer("a", Release("pod"))
     three.run(2)

@@ -8,15 +8,22 @@ import pytest
 
 from simulations.scale.fleet import Fleet
 from simulations.scale.members import crash, idle, lossy, mass_restart, slowed
+from weaveipam.core.protocol.decisions import ELECTORS_MAX
 
 pytestmark = pytest.mark.computes
 
 
-def test_idle_traffic_is_that_of_probes(fleet: Fleet) -> None:
-    """Each node sends two packets a second, and receives as many bytes as it sends."""
+def test_idle_traffic_is_that_of_probes_and_digests(fleet: Fleet) -> None:
+    """
+    Each node sends two packets a second for its probes, and receives as many bytes as it sends.
+
+    A round of the reconciliation adds a query and a reply for each elector, and this period has at most one.
+    """
     readings = idle(fleet, Random(1), 20.0)
 
-    assert readings["packets_per_s"] == pytest.approx(2.0, rel=0.1)
+    packets_per_s = readings["packets_per_s"]
+    assert isinstance(packets_per_s, float)
+    assert 1.8 <= packets_per_s <= 2.2 + 2 * ELECTORS_MAX / 20.0
     assert readings["received_bytes_per_s"] == pytest.approx(readings["sent_bytes_per_s"], rel=0.01)
     most = readings["sent_bytes_per_s_max"]
     assert isinstance(most, float)

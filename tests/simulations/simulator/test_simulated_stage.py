@@ -52,7 +52,7 @@ def test_keys_are_set(stage: SimulatedStage) -> None:
     Packets that cannot be decrypted are counted.
     """
     old, new = Key(b"an old key......"), Key(b"and a new key...")
-    for keys in ((PLAIN, old), (old,)):
+    for keys in ((PLAIN, old), (old, PLAIN), (old,)):  # packets are in flight during each step
         stage.set_keys(stage.names, *keys)
         stage.run(1.0)
     stage.kill("n2")

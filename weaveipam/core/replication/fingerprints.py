@@ -40,6 +40,8 @@ class Fingerprints:
         """Returns the fingerprints in a range by address, in ascending order, and at most `count_max`."""
         if not (by_address := self._by_ring.get(ring)):
             return {}
+        if addresses.size == 1:  # each transfer of a name asks this, and must not sort all records
+            return {addresses.start: by_address[addresses.start]} if addresses.start in by_address else {}
         if ring not in self._sorted:
             self._sorted[ring] = sorted(by_address)
         starts = self._sorted[ring]

@@ -28,6 +28,7 @@ from weaveipam.core.protocol.messages.anti_entropy import (
 )
 from weaveipam.core.protocol.messages.identity import DuplicateNotice
 from weaveipam.core.protocol.messages.membership import Ack, Ping, Rumour
+from weaveipam.core.protocol.messages.names import NameReply, NameRequest
 from weaveipam.core.protocol.messages.voting import ConfigSummary
 from weaveipam.core.protocol.records import KnownPeer
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
@@ -293,7 +294,7 @@ def live(cluster: Cluster, rng: Random) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_comparisons_end_after_any_history(five: Cluster, seed: int) -> None:
-    """After crashes, restarts and wrong suspicions, all nodes know the same and send only pings."""
+    """After crashes, restarts and wrong suspicions, all nodes agree, and send only pings and digests."""
     rng = Random(seed)
     for name in NAMES:
         gossip = replace(five.hosts[name].settings.gossip, remember_s=4.0)
@@ -308,10 +309,11 @@ def test_comparisons_end_after_any_history(five: Cluster, seed: int) -> None:
     five.run(40)
     five.sent.clear()
     five.run(10)
-    kinds = {type(message) for _, send in five.sent for message in codec.decode_packet(send.packet)[1]}
+    sent = [message for _, send in five.sent for message in codec.decode_packet(send.packet)[1]]
 
     assert len({host.node._anti_entropy.fingerprint for host in five.hosts.values() if host.node}) == 1
-    assert kinds <= {Ping, Ack, Rumour, ConfigSummary}
+    assert set(map(type, sent)) <= {Ping, Ack, Rumour, ConfigSummary, NameRequest, NameReply}
+    assert all(message.agrees for message in sent if isinstance(message, NameReply))
 
 
 @pytest.mark.slow

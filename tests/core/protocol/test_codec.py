@@ -164,6 +164,7 @@ ALLOCATION = st.builds(
     st.none() | st.integers(1, TTL_MAX_S),
     TEXT,
     U64,
+    changed=U64,
 )
 NEED = st.sampled_from(Need)
 SPACE_REQUEST = FAMILY.flatmap(

@@ -24,12 +24,12 @@ def test_all_serve_know_each_other_and_agree(fleet: Fleet) -> None:
 
 @pytest.mark.slow
 def test_nothing_is_under_way(fleet: Fleet) -> None:
-    """For a minute, each node sends only about two small datagrams a second, and nothing on streams."""
+    """For a minute, each node sends only small probes and digests, and nothing on streams."""
     before = fleet.network.total.copy()
     fleet.run(60.0)
     sent = fleet.network.total.since(before)
 
-    assert 1.8 < sent.datagrams / 60 / 12 < 2.2
+    assert 1.8 < sent.datagrams / 60 / 12 < 2.2 + 0.5  # two per second for probes, and the digests
     assert sent.datagram_bytes / sent.datagrams < 150
     assert sent.streamed == 0
 

@@ -47,7 +47,7 @@ NAME = "sandboxes.jsonl"
 
 
 class Presence(Enum):
-    """What is known about a sandbox."""
+    """Whether a sandbox still exists, as far as the host shows."""
 
     EXISTS = auto()
     REBOOTED = auto()

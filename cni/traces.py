@@ -70,7 +70,7 @@ def read_boot(socket_dir: Path, boot_id: Path = BOOT_ID) -> Boot:
 
 
 class Sighting(NamedTuple):
-    """What this process sees at the path of a network namespace."""
+    """The result of looking up the path of a network namespace from this process."""
 
     directory: str = ""
     """Identifies the directory that was searched, by device and inode. Empty if it cannot be searched."""

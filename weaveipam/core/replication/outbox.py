@@ -118,7 +118,7 @@ class Outbox:
             self.nameless_room += count
 
     def restart(self) -> None:
-        """Sends all entries anew, because replies from before and after a decision must not be combined."""
+        """Resends all entries, because replies from before and after a decision must not be combined."""
         for entry in [in_flight.entry for in_flight in self._in_flight.values()]:
             self.drop(entry.record.place)
             # Do not store a record whose address has moved. Its new owner may have sent a tombstone, and a

@@ -72,7 +72,7 @@ class Difference(NamedTuple):
 
 @dataclass(slots=True)
 class _Progress:
-    """What remains to be compared with one member."""
+    """The progress of the comparison with one member."""
 
     retry: Retry
     needs_all: bool = False

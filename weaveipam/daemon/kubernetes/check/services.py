@@ -67,7 +67,7 @@ class Pending(NamedTuple):
 
 
 class ServiceProblems(NamedTuple):
-    """What is wrong with the Services that only weaveipam would serve, sorted by Service."""
+    """The problems of the Services that only weaveipam would serve, sorted by Service."""
 
     pending: Sequence[Pending] = ()
     warnings: Sequence[Finding] = ()

@@ -22,7 +22,7 @@ from cni.result import format_error
 from cni.spool import LogSink, Spool
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.refusals import RefusalTracker
-from weaveipam.daemon.sockets import listen_unix, unlink_unix
+from weaveipam.daemon.transport.sockets import listen_unix, unlink_unix
 
 BACKLOG = 512
 """The listen backlog of the socket. The kernel may cap it at `net.core.somaxconn`."""

@@ -35,10 +35,10 @@ from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.driver import Driver
-from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.lazy_imports import long_lived_objects
-from weaveipam.daemon.store import Store
-from weaveipam.daemon.transport import Transport
+from weaveipam.daemon.storage.store import Store
+from weaveipam.daemon.transport.inbox import Inbox
+from weaveipam.daemon.transport.transport import Transport
 
 CONCURRENCY_LEVELS = (1, 8, 32, 100)
 """The numbers of concurrent clients."""

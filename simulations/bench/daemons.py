@@ -16,7 +16,7 @@ from simulations.testbeds.ports import free_port
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 RANGE = "10.96.0.0/12"
 """The range of a benchmark daemon's default pool, which has a million addresses."""

@@ -23,8 +23,8 @@ from simulations.testbeds.hosts.processes import Daemon
 from weaveipam.config.config import HISTORY_DAYS, HISTORY_MB
 from weaveipam.core.protocol.requests.history import Ending, HistoryEntry
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.daemon.history import DAY_S, FILE_NAME
-from weaveipam.daemon.history_file import HistoryFile
+from weaveipam.daemon.storage.history import DAY_S, FILE_NAME
+from weaveipam.daemon.storage.history_file import HistoryFile
 
 ENTRIES = 200_000
 """The number of entries to write, which is more than the history can hold."""

@@ -42,7 +42,7 @@ from weaveipam.core.protocol.decisions import with_changes
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import ConfigRecord, Identity, Owned, Record
 from weaveipam.core.state.extent import added_ranges
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 MEMBERS = (1, 3)
 """The cluster sizes to measure."""

@@ -33,7 +33,7 @@ from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Identity, Leased, Owned, Record
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import name_address
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 NAMES, ALLOCATIONS, RANGES = 10_000, 100_000, 10_000
 INTERVAL_S = 0.01

@@ -22,7 +22,7 @@ from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.transport import Transport
+from weaveipam.daemon.transport.transport import Transport
 
 DAEMON_ENDPOINT = Endpoint("127.2.0.1", PORT)
 """The real daemon's endpoint."""

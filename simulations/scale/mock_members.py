@@ -48,7 +48,7 @@ from weaveipam.core.protocol.requests.status import FormationStatus, GetFormatio
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, MemberState, Pool, RingId
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.daemon.transport import Transport
+from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import PeerError
 
 RANGES_PER_MEMBER, RANGE_ADDRESSES = 2, 32

@@ -17,7 +17,7 @@ from simulations.simulator.links import Quality
 from simulations.simulator.medium import Listener, Medium
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.streams import StreamLimits
+from weaveipam.daemon.transport.streams import StreamLimits
 
 COUNTERS = (
     "stream.opened",

@@ -1,8 +1,8 @@
 """
 Simulated UDP datagrams, which can be lost, duplicated, delayed, reordered, corrupted or replayed.
 
-This module replaces `weaveipam.daemon.udp` and the network below it. Each arrival is one event on the
-timeline.
+This module replaces `weaveipam.daemon.transport.udp` and the network below it. Each arrival is one event on
+the timeline.
 """
 
 from __future__ import annotations

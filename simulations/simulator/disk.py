@@ -1,5 +1,5 @@
 """
-A simulated disk with one store, which offers the guarantees of `weaveipam.daemon.store`, and can fail.
+A simulated disk with one store, which offers the guarantees of the daemon's store, and can fail.
 
 The store is a write-ahead log of commits on top of stable storage, so a power failure always preserves a
 prefix of the commits. Records are stored as encoded bytes. The disk has no clock: `begin` returns the

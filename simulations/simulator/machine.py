@@ -66,7 +66,7 @@ from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.driver import StateMachine
-from weaveipam.daemon.inbox import PACKETS_PER_BATCH_MAX, Inbox
+from weaveipam.daemon.transport.inbox import PACKETS_PER_BATCH_MAX, Inbox
 from weaveipam.errors import StorageError
 
 Inputs = ParamSpec("Inputs")

@@ -1,8 +1,8 @@
 """
 A simulated, unreliable network that carries datagrams and streams between the ports of machines.
 
-It replaces `weaveipam.daemon.transport` and everything below it. All random numbers come from one generator,
-so the same seed always produces the same behaviour.
+It replaces `weaveipam.daemon.transport.transport` and everything below it. All random numbers come from one
+generator, so the same seed always produces the same behaviour.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from simulations.simulator.streams import Streams
 from simulations.simulator.timeline import Timeline
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.streams import StreamLimits
+from weaveipam.daemon.transport.streams import StreamLimits
 
 __all__ = ["Network", "Port", "Quality"]
 

@@ -17,10 +17,10 @@ from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record
 from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.records import RollbackMark
-from weaveipam.daemon.identity import identity_record
-from weaveipam.daemon.recovery import choose_records, identity_text
-from weaveipam.daemon.restored import renewal_effects
-from weaveipam.daemon.salvage import Row, Salvage
+from weaveipam.daemon.storage.identity import identity_record
+from weaveipam.daemon.storage.recovery import choose_records, identity_text
+from weaveipam.daemon.storage.restored import renewal_effects
+from weaveipam.daemon.storage.salvage import Row, Salvage
 
 PAGE_ROWS_MAX = 30
 """The most rows that are lost with one database page."""

@@ -1,7 +1,8 @@
 """
 The simulated TCP connections of one process.
 
-This module replaces `weaveipam.daemon.streams` and the kernel below it, and enforces the same limits.
+This module replaces `weaveipam.daemon.transport.streams` and the kernel below it, and enforces the same
+limits.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from simulations.simulator.connection import Connection
 from simulations.simulator.medium import Listener, Medium
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.streams import StreamLimits
+from weaveipam.daemon.transport.streams import StreamLimits
 
 COUNTERS = (*connections.COUNTERS, "stream.oversize", "stream.nobody")
 """The counter names. `nobody` counts packets to an endpoint at which no process has ever listened."""

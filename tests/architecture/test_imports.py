@@ -63,7 +63,7 @@ def test_rules_hold(copy: Path) -> None:
             "ring/ring.py", "import weaveipam.errors", "simulations > cni", id="ring-knows-weaveipam"
         ),
         pytest.param(
-            "weaveipam/daemon/store.py", "import cni", "simulations > cni", id="daemon-knows-a-door"
+            "weaveipam/daemon/storage/store.py", "import cni", "simulations > cni", id="daemon-knows-a-door"
         ),
         pytest.param("cni/plugin.py", "import simulations", "simulations > cni", id="door-knows-simulations"),
         pytest.param(
@@ -99,7 +99,9 @@ def test_rules_hold(copy: Path) -> None:
             "weaveipam/daemon/driver.py", "import structlog", "structlog lives", id="second-structlog"
         ),
         pytest.param("weaveipam/cli/agent.py", "import sqlite3", "sqlite3 lives", id="second-sqlite3"),
-        pytest.param("weaveipam/daemon/udp.py", "import pyroute2", "pyroute2 lives", id="second-pyroute2"),
+        pytest.param(
+            "weaveipam/daemon/transport/udp.py", "import pyroute2", "pyroute2 lives", id="second-pyroute2"
+        ),
         pytest.param(
             "simulations/simulator/parallel.py",
             "import distributed",

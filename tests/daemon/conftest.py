@@ -12,8 +12,8 @@ import uvloop
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Runs this directory's asynchronous tests on asyncio and uvloop, and subdirectories on asyncio only."""
+    """Runs asynchronous tests on asyncio and uvloop, but those of HTTP and Kubernetes on asyncio only."""
     del config
-    if item.path.parent.name != "daemon":
+    if item.path.parent.name not in {"daemon", "storage", "transport"}:
         return {"asyncio": asyncio.new_event_loop}
     return {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}

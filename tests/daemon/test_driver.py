@@ -39,7 +39,7 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import driver as module
 from weaveipam.daemon.driver import Driver
-from weaveipam.daemon.inbox import PACKETS_PER_BATCH_MAX, Inbox
+from weaveipam.daemon.transport.inbox import PACKETS_PER_BATCH_MAX, Inbox
 from weaveipam.errors import DiskFullError, StorageError
 
 SOURCE = Endpoint("192.0.2.1", 6783)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from weaveipam.daemon.identity import machine_hash
+from weaveipam.daemon.storage.identity import machine_hash
 
 ID = "3d1219c7c4c5404aaa1f6d2a48adfda4"
 ON_DISK = "22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n"

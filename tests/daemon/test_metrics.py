@@ -19,8 +19,9 @@ from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool, PoolRange
-from weaveipam.daemon import driver, transport
+from weaveipam.daemon import driver
 from weaveipam.daemon.metrics import RESULTS, STATES, Metrics
+from weaveipam.daemon.transport import transport
 
 POOL = Pool("web", "default", (PoolRange(Family.V4, Range(0, 256), 24),))
 STATUS = Status(

@@ -42,7 +42,7 @@ from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon.driver import REQUESTS_PER_BATCH_MAX, Driver
-from weaveipam.daemon.inbox import PACKETS_PER_BATCH_MAX, Inbox
+from weaveipam.daemon.transport.inbox import PACKETS_PER_BATCH_MAX, Inbox
 from weaveipam.errors import StorageError
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)

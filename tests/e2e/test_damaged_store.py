@@ -14,7 +14,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
-from weaveipam.daemon.store import STORE_NAME
+from weaveipam.daemon.storage.store import STORE_NAME
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, STATEFUL_POD_LABEL
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.previous_cluster.export import export_allocations
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 pytestmark = pytest.mark.slow
 

@@ -26,7 +26,7 @@ from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEA
 from weaveipam import AsyncClient, Client, IncompleteError
 from weaveipam.cli.backup.file import Backup, encode_backup
 from weaveipam.core.protocol.records import Record, StoredName
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 from weaveipam.integrations.migration.allocation_records import read_record
 
 pytestmark = pytest.mark.slow

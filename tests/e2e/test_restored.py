@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
 from weaveipam.core.protocol.records import RollbackMark
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 pytestmark = pytest.mark.slow
 

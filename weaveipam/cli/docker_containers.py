@@ -13,7 +13,7 @@ from pathlib import Path
 
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.history import CONTAINER_LABEL, MAC_LABEL
-from weaveipam.daemon.store import Store
+from weaveipam.daemon.storage.store import Store
 from weaveipam.errors import StorageError
 from weaveipam.integrations.docker.engine import TIMEOUT_S, Engine
 from weaveipam.integrations.docker.errors import EngineError

@@ -12,9 +12,9 @@ import click
 from weaveipam.cli.common import Failure, common, failing_on, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, setting_option
 from weaveipam.config.config import load
-from weaveipam.daemon.lock import DaemonLock
-from weaveipam.daemon.restored import RESTORED_NAME
-from weaveipam.daemon.store import STORE_NAME
+from weaveipam.daemon.storage.lock import DaemonLock
+from weaveipam.daemon.storage.restored import RESTORED_NAME
+from weaveipam.daemon.storage.store import STORE_NAME
 from weaveipam.errors import ConfigError
 from weaveipam.system import files
 

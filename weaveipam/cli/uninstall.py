@@ -107,7 +107,7 @@ def _find_docker_obstacle(root: Path, *, force: bool) -> str | None:
     import asyncio  # noqa: PLC0415 - slow to import
 
     from weaveipam.cli.docker_containers import running_containers, stored_containers  # noqa: PLC0415 - slow
-    from weaveipam.daemon.store import STORE_NAME  # noqa: PLC0415 - slow to import
+    from weaveipam.daemon.storage.store import STORE_NAME  # noqa: PLC0415 - slow to import
 
     names, advice = asyncio.run(running_containers(root / "run")), "Stop them first"
     if names is None and not force:

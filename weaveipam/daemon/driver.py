@@ -42,9 +42,9 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.history import ReadHistory
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
-from weaveipam.daemon.history import Historian
-from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.paging import TURNS
+from weaveipam.daemon.storage.history import Historian
+from weaveipam.daemon.transport.inbox import Inbox
 from weaveipam.errors import DiskFullError
 
 PENDING_REQUESTS_MAX = 1024
@@ -108,7 +108,7 @@ class StateMachine(Protocol):
 
 
 class Journal(Protocol):
-    """The methods of `weaveipam.daemon.store.Store` that the driver calls."""
+    """The methods of `weaveipam.daemon.storage.store.Store` that the driver calls."""
 
     def write(self, persists: Sequence[Persist]) -> None:
         """
@@ -127,7 +127,7 @@ class Journal(Protocol):
 
 
 class Outbound(Protocol):
-    """The methods of `weaveipam.daemon.transport.Transport` that the driver calls."""
+    """The methods of `weaveipam.daemon.transport.transport.Transport` that the driver calls."""
 
     def send(self, effect: Send) -> None:
         """Queues a packet for sending. Never blocks or raises."""

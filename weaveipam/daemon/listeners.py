@@ -20,7 +20,6 @@ from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.findings import Audit, Find, FindRestarting
-from weaveipam.daemon.host_addresses import is_local_address
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import SOCKETS, application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
@@ -37,7 +36,8 @@ from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
-from weaveipam.daemon.sockets import listen_tcp, listen_unix, unlink_unix
+from weaveipam.daemon.transport.host_addresses import is_local_address
+from weaveipam.daemon.transport.sockets import listen_tcp, listen_unix, unlink_unix
 from weaveipam.errors import ConfigError
 from weaveipam.system import files
 

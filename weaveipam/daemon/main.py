@@ -43,22 +43,10 @@ from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside
-from weaveipam.daemon.advertise import AdvertisedEndpoint, keep_endpoint_current
 from weaveipam.daemon.claims import ClaimWorker
-from weaveipam.daemon.damage import LossLog
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage_collector import short_collections
-from weaveipam.daemon.history import Historian
 from weaveipam.daemon.http.netbox_report import NetBoxReport
-from weaveipam.daemon.identity import (
-    effective_name,
-    ensure_identity,
-    identity_record,
-    machine_hash,
-    warn_of_renamed_host,
-)
-from weaveipam.daemon.idle_dates import repair_idle_dates
-from weaveipam.daemon.inbox import Inbox
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
@@ -66,7 +54,6 @@ from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
 from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.listeners import ApiSources, open_listeners
-from weaveipam.daemon.lock import DaemonLock
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, collect_counters
 from weaveipam.daemon.network_check import Inspector
@@ -75,10 +62,23 @@ from weaveipam.daemon.paging import ask_in_pages
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.previous_cluster.guard import Guard
 from weaveipam.daemon.reload import Reloader, report_warnings
-from weaveipam.daemon.restored import renew_if_restored
-from weaveipam.daemon.store import STORE_NAME, Opened, Store
+from weaveipam.daemon.storage.damage import LossLog
+from weaveipam.daemon.storage.history import Historian
+from weaveipam.daemon.storage.identity import (
+    effective_name,
+    ensure_identity,
+    identity_record,
+    machine_hash,
+    warn_of_renamed_host,
+)
+from weaveipam.daemon.storage.idle_dates import repair_idle_dates
+from weaveipam.daemon.storage.lock import DaemonLock
+from weaveipam.daemon.storage.restored import renew_if_restored
+from weaveipam.daemon.storage.store import STORE_NAME, Opened, Store
 from weaveipam.daemon.tasks import Work, run_in_background, start_task
-from weaveipam.daemon.transport import Transport
+from weaveipam.daemon.transport.advertise import AdvertisedEndpoint, keep_endpoint_current
+from weaveipam.daemon.transport.inbox import Inbox
+from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.kube.access import from_pod
 

@@ -33,7 +33,7 @@ from weaveipam.daemon.http.controller_report import ControllerReport
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.paging import in_chunks
 from weaveipam.daemon.refusals import RefusalTracker
-from weaveipam.daemon.transport import Transport
+from weaveipam.daemon.transport.transport import Transport
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 """The HTTP content type of `Metrics.exposition`."""

@@ -30,9 +30,9 @@ from weaveipam.core.protocol.values import RingId
 from weaveipam.daemon.http.application import QUERIES_BY_PATH
 from weaveipam.daemon.http.config import config_document
 from weaveipam.daemon.http.documents import Document, response_document
-from weaveipam.daemon.identity import identity_record
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile
-from weaveipam.daemon.store import STORE_NAME, Store
+from weaveipam.daemon.storage.identity import identity_record
+from weaveipam.daemon.storage.store import STORE_NAME, Store
 from weaveipam.errors import ConfigError
 
 

@@ -15,15 +15,15 @@ import itertools
 from pathlib import Path
 
 from cni import lastroutes
-from weaveipam.daemon import history
 from weaveipam.daemon.keyring import COPY_NAME
 from weaveipam.daemon.kubernetes.bootstrap import PEERS_NAME
 from weaveipam.daemon.kubernetes.node_watch import LABELS_NAME, LATEST_UID_NAME, POD_CIDRS_NAME, UID_NAME
 from weaveipam.daemon.kubernetes.origin import ORIGIN_NAME, SET_ASIDE_NAME
 from weaveipam.daemon.kubernetes.services import cache
 from weaveipam.daemon.listeners import TOKENS_NAME
-from weaveipam.daemon.restored import RESTORED_NAME
-from weaveipam.daemon.store import STORE_NAME
+from weaveipam.daemon.storage import history
+from weaveipam.daemon.storage.restored import RESTORED_NAME
+from weaveipam.daemon.storage.store import STORE_NAME
 from weaveipam.errors import StorageError
 from weaveipam.system import files
 

@@ -15,7 +15,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.http.application import serve
 from weaveipam.daemon.http.proxy import application as page_application
 from weaveipam.daemon.http.web_ui import Login
-from weaveipam.daemon.sockets import listen_tcp
+from weaveipam.daemon.transport.sockets import listen_tcp
 
 TOKEN = "token"  # noqa: S105 - only for tests
 

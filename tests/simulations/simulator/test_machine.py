@@ -29,7 +29,7 @@ from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.settings import NodeSettings
-from weaveipam.daemon.inbox import PACKETS_MAX
+from weaveipam.daemon.transport.inbox import PACKETS_MAX
 
 HERE, PEER = Endpoint("192.0.2.9", 6783), Endpoint("192.0.2.1", 6783)
 REQUEST, ANSWER = Release("k"), PoolList(())

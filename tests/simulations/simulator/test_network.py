@@ -15,7 +15,7 @@ from simulations.simulator.streams import Streams
 from simulations.simulator.timeline import Timeline
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.streams import StreamLimits
+from weaveipam.daemon.transport.streams import StreamLimits
 
 LIMITS = StreamLimits()
 PLAIN = Quality(delay_s=0.01, jitter_s=0.0)

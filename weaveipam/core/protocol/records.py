@@ -318,7 +318,7 @@ class ConfigHead:
     An update of everything in the `ConfigRecord` except its pools and networks.
 
     This record, `ConfigPool` and `ConfigNetwork` are internal to the store. See
-    `weaveipam.daemon.config_parts`.
+    `weaveipam.daemon.storage.config_parts`.
     """
 
     raises_counter: ClassVar[bool] = True

@@ -28,7 +28,6 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.records import Born, Leased, Left, Record
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon import set_aside
-from weaveipam.daemon.identity import identity_record
 from weaveipam.daemon.kubernetes.formation import PAUSE_S, RETRY_S, REVIEW_S
 from weaveipam.daemon.kubernetes.leftover_rules import Action, Evidence, Verdict, judge
 from weaveipam.daemon.kubernetes.node_watch import LATEST_UID_NAME, stored_node_uid
@@ -40,6 +39,7 @@ from weaveipam.daemon.kubernetes.origin import (
     write_origin,
 )
 from weaveipam.daemon.kubernetes.waiting_reasons import advise_on_differing
+from weaveipam.daemon.storage.identity import identity_record
 from weaveipam.errors import ConfigError
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import NAMESPACES, NODES, PODS, ApiError, Client, ForbiddenError, NotFoundError

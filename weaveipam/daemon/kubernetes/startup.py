@@ -11,7 +11,6 @@ from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.daemon.advertise import AdvertisedEndpoint
 from weaveipam.daemon.findings import (
     Audit,
     Find,
@@ -37,6 +36,7 @@ from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
 from weaveipam.daemon.tasks import Work, run_in_background
+from weaveipam.daemon.transport.advertise import AdvertisedEndpoint
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import Client
 

@@ -1,0 +1,5 @@
+"""
+The files in the data directory: the store, its recovery after damage, and the allocation history.
+
+Start with `store`.
+"""

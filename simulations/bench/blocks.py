@@ -16,10 +16,10 @@ from statistics import mean
 from ring.address import Family
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.pools import size_of
 from simulations.simulator.run import pools_of
-from simulations.simulator.world import Layout, World
+from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.world import Layout, World
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
 from weaveipam.core.protocol.requests.status import GetRing, RingView
 from weaveipam.core.protocol.values import RingId

@@ -22,7 +22,7 @@ from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.measures import Measurement
 from simulations.scale.policies import POLICIES
-from simulations.simulator.timeline import Timeline
+from simulations.simulator.world.timeline import Timeline
 from simulations.sources import commit
 
 CHECK_EVERY_S = 0.01

@@ -12,8 +12,8 @@ from random import Random
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.simulator.machine import Machine, RequestResult
-from simulations.simulator.world import Layout, World
+from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.world import Layout, World
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.status import GetStatus, Status

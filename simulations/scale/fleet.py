@@ -21,12 +21,12 @@ from random import Random
 from ring.ring import Peer, Run, Token
 from simulations.scale.policies import Policy
 from simulations.scale.traffic import CountingNetwork
-from simulations.simulator.disk import Disk, Opened, commit_s
-from simulations.simulator.machine import Machine
-from simulations.simulator.network import Quality
-from simulations.simulator.settled_cluster import KNOWN_PEERS, SteadyState
-from simulations.simulator.timeline import Timeline
-from simulations.simulator.trace import Trace
+from simulations.simulator.world.disk import Disk, Opened, commit_s
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.network import Quality
+from simulations.simulator.world.settled_cluster import KNOWN_PEERS, SteadyState
+from simulations.simulator.world.timeline import Timeline
+from simulations.simulator.world.trace import Trace
 from weaveipam.config.pools import parse_pools
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.seal import SESSION_BYTES, Seal

@@ -12,7 +12,7 @@ from resource import getpagesize
 
 from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
-from simulations.simulator.machine import Machine
+from simulations.simulator.world.machine import Machine
 from weaveipam.core.protocol.effects import Report
 
 DEATH_WITHIN_S = 120.0

@@ -25,7 +25,7 @@ from typing import NamedTuple
 
 from ring.ring import Peer, Run, Token
 from simulations.scale.fleet import KEYRING, PORT, PRESET
-from simulations.simulator.settled_cluster import SteadyState
+from simulations.simulator.world.settled_cluster import SteadyState
 from weaveipam.controller.manager import in_background
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.member_digest import PLACES

@@ -16,7 +16,7 @@ from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.members import DEATH_WITHIN_S, MASS_FAILURE_SHARE
 from simulations.scale.traffic import Traffic
-from simulations.simulator.machine import RequestResult
+from simulations.simulator.world.machine import RequestResult
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
 
 REMOVED_WITHIN_S = 900.0

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import astuple, dataclass, field
 
-from simulations.simulator.network import Network, Port
+from simulations.simulator.world.network import Network, Port
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
 

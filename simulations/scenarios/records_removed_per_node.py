@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from simulations.simulator.clients import ClientBehaviour
+from simulations.simulator.workloads.clients import ClientBehaviour
 
 if TYPE_CHECKING:
     from simulations.simulator.simulated_stage import SimulatedStage

@@ -14,7 +14,7 @@ from itertools import count
 from random import Random
 from typing import TYPE_CHECKING
 
-from simulations.simulator.views import pools_of
+from simulations.simulator.world.views import pools_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal, Request, Response
@@ -24,8 +24,8 @@ from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 
 if TYPE_CHECKING:
-    from simulations.simulator.machine import RequestResult
     from simulations.simulator.simulated_stage import SimulatedStage
+    from simulations.simulator.world.machine import RequestResult
 
 NODES = 4
 """The default number of daemons at the start."""

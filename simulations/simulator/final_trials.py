@@ -17,16 +17,16 @@ from dataclasses import replace
 from random import Random
 
 from simulations.checkers.progress import decision_s
-from simulations.simulator import scaling
-from simulations.simulator.clients import ClientBehaviour
-from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.facts import QuorumConnected, QuorumReachable
-from simulations.simulator.machine import Machine
-from simulations.simulator.network import Quality
-from simulations.simulator.outages import ZONES
-from simulations.simulator.policies import RequestOptions
-from simulations.simulator.pool_changes import new_pool
+from simulations.simulator.faults import scaling
+from simulations.simulator.faults.outages import ZONES
+from simulations.simulator.faults.pool_changes import new_pool
 from simulations.simulator.simulated_stage import SimulatedStage
+from simulations.simulator.workloads.clients import ClientBehaviour
+from simulations.simulator.workloads.cluster_keys import NameClients
+from simulations.simulator.workloads.policies import RequestOptions
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.network import Quality
 from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged

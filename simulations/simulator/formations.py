@@ -15,10 +15,10 @@ from random import Random
 from typing import Any
 
 from simulations.simulator.kubernetes_model import FAILED, ApiServer, Controller
-from simulations.simulator.machine import Machine, RequestResult
-from simulations.simulator.network import Network, Quality
-from simulations.simulator.timeline import Timeline
-from simulations.simulator.trace import Trace
+from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.network import Network, Quality
+from simulations.simulator.world.timeline import Timeline
+from simulations.simulator.world.trace import Trace
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.nodes.removal import NodeInfo
 from weaveipam.core.gossip.settings import GossipSettings

@@ -12,10 +12,10 @@ from itertools import permutations
 
 from ring.ring import Peer
 from simulations.simulator.facts import Holding, Replicated
-from simulations.simulator.host_faults import FaultState
-from simulations.simulator.machine import Machine
-from simulations.simulator.network import Quality
-from simulations.simulator.views import addresses_of, progress_of
+from simulations.simulator.faults.host_faults import FaultState
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.network import Quality
+from simulations.simulator.world.views import addresses_of, progress_of
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 

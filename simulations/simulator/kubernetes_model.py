@@ -13,9 +13,9 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from simulations.simulator.machine import Machine
-from simulations.simulator.nodepool import members_of
-from simulations.simulator.timeline import Timeline
+from simulations.simulator.faults.nodepool import members_of
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.timeline import Timeline
 from weaveipam.controller.nodes.bindings import NodesConfigMap
 from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, find_unbound
 from weaveipam.controller.nodes.removal import NodeInfo, RemovalPlanner

@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 
 from ring.ring import Run
 from simulations.simulator.facts import Observed, View
-from simulations.simulator.machine import Machine
 from simulations.simulator.outcome import Chart, Mark
 from simulations.simulator.pools import reported_pools
 from simulations.simulator.samples import Samples
-from simulations.simulator.views import runs_of, view_of
-from simulations.simulator.world import World
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.views import runs_of, view_of
+from simulations.simulator.world.world import World
 
 SMALL_CLUSTER_MAX = 12
 """The largest cluster in which rings are compared whenever ownership may have changed."""

@@ -9,9 +9,9 @@ result in a `ClusterAdapted` fact, which the `resilience` checker evaluates.
 from __future__ import annotations
 
 from simulations.checkers.resilience import weaknesses
-from simulations.simulator.absence import has_majority
 from simulations.simulator.facts import ClusterAdapted
-from simulations.simulator.host_faults import FaultState
+from simulations.simulator.faults.absence import has_majority
+from simulations.simulator.faults.host_faults import FaultState
 from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.protocol.messages.voting import Candidacy

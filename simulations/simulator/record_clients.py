@@ -19,12 +19,12 @@ from dataclasses import dataclass, replace
 from ring.address import Family
 from ring.ring import Ring
 from simulations.checkers.base import Address
-from simulations.simulator.clients import RETRY_S
 from simulations.simulator.facts import RecordKind, RecordRequested, RecordResult
+from simulations.simulator.faults.host_faults import FaultState
 from simulations.simulator.health import HealthMonitor
-from simulations.simulator.host_faults import FaultState
-from simulations.simulator.machine import Machine
-from simulations.simulator.views import addresses_of
+from simulations.simulator.workloads.clients import RETRY_S
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.views import addresses_of
 from weaveipam.core.protocol.keys import idle_name_key
 from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (

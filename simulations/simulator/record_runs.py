@@ -18,13 +18,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from random import Random
 
-from simulations.simulator import faults
-from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.facts import RecordKind
-from simulations.simulator.machine import Machine
+from simulations.simulator.faults import catalog
+from simulations.simulator.faults.recoveries import is_witnessed
 from simulations.simulator.record_clients import RecordClient
-from simulations.simulator.recoveries import is_witnessed
 from simulations.simulator.simulated_stage import SimulatedStage
+from simulations.simulator.workloads.clients import ClientBehaviour
+from simulations.simulator.world.machine import Machine
 
 TRANSIENT = frozenset(
     {"loss", "delay", "late", "duplicate", "corrupt", "reset", "narrow", "partition", "one-link", "slow-link"}
@@ -213,7 +213,7 @@ class _Rounds:
         """Injects the transient faults for a number of seconds, and then repairs them."""
         state, world, rng = self._state, self._stage.world, self._rng
         state.until = world.now + seconds
-        faults.begin(self._faults, state, f"{self._seed}/{state.phase}")
+        catalog.begin(self._faults, state, f"{self._seed}/{state.phase}")
         machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
         if rng.random() < OUTAGE_CHANCE:
             state.observer.mark("power-cut", "power failure", [machine.name], seconds)

@@ -12,16 +12,16 @@ from collections.abc import Callable
 from dataclasses import replace
 from random import Random
 
-from simulations.simulator import faults
-from simulations.simulator.disk import Snapshot
 from simulations.simulator.facts import RecordKind
+from simulations.simulator.faults import catalog
+from simulations.simulator.faults.host_faults import FaultState, HostSnapshot
+from simulations.simulator.faults.recoveries import salvage
+from simulations.simulator.faults.upgrades import install
 from simulations.simulator.health import CHECK_S, HealthMonitor
-from simulations.simulator.host_faults import FaultState, HostSnapshot
-from simulations.simulator.machine import Machine
 from simulations.simulator.record_clients import RecordClient, RecordClients
-from simulations.simulator.recoveries import salvage
 from simulations.simulator.releases import PREVIOUS
-from simulations.simulator.upgrades import install
+from simulations.simulator.world.disk import Snapshot
+from simulations.simulator.world.machine import Machine
 from weaveipam.core.protocol.codec import WIRE
 
 RESPONSE_S = 30.0
@@ -165,7 +165,7 @@ class RecordStage:
 
     def repair(self) -> None:
         """Ends all transient faults and downgrades, and starts the daemons of all hosts that are not lost."""
-        faults.end(self._state)
+        catalog.end(self._state)
         for machine in self._world.machines.values():
             if machine.settings.wire is PREVIOUS:
                 install(self._state, machine, WIRE)

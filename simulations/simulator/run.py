@@ -24,23 +24,25 @@ from ring.address import Family, format_range
 from simulations import scenarios
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.checkers.cooldown import DRIFT_MARGIN
-from simulations.simulator import faults, final_trials, landmarks, policies, record_runs
-from simulations.simulator.absence import has_all_electors, has_majority, remove_if_no_quorum
-from simulations.simulator.clients import ClientBehaviour
-from simulations.simulator.cluster_keys import NameClients
+from simulations.simulator import final_trials, landmarks, record_runs
+from simulations.simulator.faults import catalog
+from simulations.simulator.faults.absence import has_all_electors, has_majority, remove_if_no_quorum
+from simulations.simulator.faults.removal import AdmissionOperator
+from simulations.simulator.faults.scaling import make_only_seed
 from simulations.simulator.health import HealthMonitor
-from simulations.simulator.histories import HistoryQueries
-from simulations.simulator.inspections import NetworkChecks
-from simulations.simulator.machine import Machine, NodeError
 from simulations.simulator.outcome import Outcome, percentiles
 from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.quiescence import wait_for_adaptation
 from simulations.simulator.releases import RELEASES
-from simulations.simulator.removal import AdmissionOperator
-from simulations.simulator.scaling import make_only_seed
 from simulations.simulator.simulated_stage import SimulatedStage
-from simulations.simulator.views import is_ready, members_of
-from simulations.simulator.world import Layout, World
+from simulations.simulator.workloads import policies
+from simulations.simulator.workloads.clients import ClientBehaviour
+from simulations.simulator.workloads.cluster_keys import NameClients
+from simulations.simulator.workloads.histories import HistoryQueries
+from simulations.simulator.workloads.inspections import NetworkChecks
+from simulations.simulator.world.machine import Machine, NodeError
+from simulations.simulator.world.views import is_ready, members_of
+from simulations.simulator.world.world import Layout, World
 from simulations.sources import commit
 from weaveipam.config.pools import parse_pools
 from weaveipam.core.protocol.codec import WIRE
@@ -183,7 +185,7 @@ def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedS
         keyring=_keyring(seed),
     )
     stage = _make_stage(seed, layout, seconds, watch, cooldown_s=0.0)
-    fault_names = [name for name in faults.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
+    fault_names = [name for name in catalog.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
     choices = {"preset": layout.preset, "seal": _describe_encryption(layout)}
     if layout.pools[0].per_node:
         choices["first pools"] = "with per_node"
@@ -222,7 +224,7 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     nodes = nodes if plan.nodes is None else plan.nodes
     preset = _preset(nodes, preset)
-    fault_names = faults.draw(seed, plan.faults)
+    fault_names = catalog.draw(seed, plan.faults)
     layout = Layout(
         pools=pools,
         preset=preset,
@@ -268,7 +270,7 @@ def _play_swarm(
         machine.stepwise = rng.random() < STEPWISE_CHANCE
     stage.observer.start()
     _monitor_health(stage, behaviour)
-    choices = faults.begin(fault_names, state, seed)
+    choices = catalog.begin(fault_names, state, seed)
     for machine in machines:
         world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), state.restart_daemon, machine)
     stage.clients.load(behaviour)
@@ -296,7 +298,7 @@ def _play_swarm(
         if "readdress" in choices:  # two readdressed daemons cannot find each other through lost peers
             make_only_seed(stage.fault_state, stage.world.machines[core[0]])
         _lose_all_but(stage, core)
-    faults.end(state)
+    catalog.end(state)
     remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
     if state.never_removed and (
         RESTORE_FAULTS.intersection(fault_names) or Random(f"{seed}/neglect").random() >= NEVER_REMOVED_CHANCE

@@ -20,22 +20,28 @@ from simulations.checkers.bounded import quiet_s
 from simulations.checkers.configuration import differences
 from simulations.checkers.convergence import disagreements
 from simulations.checkers.majority import HEALTHY_COMMIT_S
-from simulations.simulator import faults
-from simulations.simulator.clients import EXPIRED_TTLS, TRANSFERRED, Client, ClientBehaviour, Clients
-from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.facts import QuorumConnected
-from simulations.simulator.host_faults import FaultState, HostSnapshot
-from simulations.simulator.machine import Machine
-from simulations.simulator.network import Quality
-from simulations.simulator.nodepool import NodePool
+from simulations.simulator.faults import catalog
+from simulations.simulator.faults.host_faults import FaultState, HostSnapshot
+from simulations.simulator.faults.nodepool import NodePool
 from simulations.simulator.observer import Observer
-from simulations.simulator.policies import RequestOptions, reserved_requests
 from simulations.simulator.pools import is_dual_stack, rings_of, size_of
 from simulations.simulator.record_stage import RecordStage
 from simulations.simulator.releases import RELEASES, Release
-from simulations.simulator.settled_cluster import start_settled
-from simulations.simulator.views import is_ready, pools_of
-from simulations.simulator.world import World
+from simulations.simulator.workloads.clients import (
+    EXPIRED_TTLS,
+    TRANSFERRED,
+    Client,
+    ClientBehaviour,
+    Clients,
+)
+from simulations.simulator.workloads.cluster_keys import NameClients
+from simulations.simulator.workloads.policies import RequestOptions, reserved_requests
+from simulations.simulator.world.machine import Machine
+from simulations.simulator.world.network import Quality
+from simulations.simulator.world.settled_cluster import start_settled
+from simulations.simulator.world.views import is_ready, pools_of
+from simulations.simulator.world.world import World
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import Key, KeyRing
 from weaveipam.core.protocol.requests.allocation import Want
@@ -373,7 +379,7 @@ class SimulatedStage:
     def settle(self) -> None:
         """Ends all faults and waits for convergence, for `SETTLE_ROUNDS` plus the backlog of slow links."""
         self.world.emit(QuorumConnected(self.world.now, begins=False))
-        faults.end(self.fault_state)
+        catalog.end(self.fault_state)
         self.observer.mark("cut", "healed")
         for machine in self.world.machines.values():
             if not machine.running:

@@ -16,11 +16,11 @@ from typing import Protocol
 import pytest
 
 from ring.ring import Peer
-from simulations.simulator.disk import Disk
-from simulations.simulator.machine import Machine, RequestResult
-from simulations.simulator.network import Network, Quality
-from simulations.simulator.timeline import Timeline
-from simulations.simulator.trace import Trace
+from simulations.simulator.world.disk import Disk
+from simulations.simulator.world.machine import Machine, RequestResult
+from simulations.simulator.world.network import Network, Quality
+from simulations.simulator.world.timeline import Timeline
+from simulations.simulator.world.trace import Trace
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import (
     Channel,

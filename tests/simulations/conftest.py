@@ -13,7 +13,7 @@ import pytest
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
-from simulations.simulator.world import Layout, World
+from simulations.simulator.world.world import Layout, World
 from weaveipam.core.protocol.values import Pool
 
 

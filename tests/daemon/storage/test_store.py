@@ -19,7 +19,7 @@ from typing import Protocol
 
 import pytest
 
-import simulations.simulator.disk
+import simulations.simulator.world.disk
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from weaveipam.core.protocol import codec
@@ -114,7 +114,7 @@ class SimulatedDisk:
 
     def __init__(self, root: Path) -> None:
         del root  # it is in memory
-        self._disk = simulations.simulator.disk.Disk(random.Random(1))
+        self._disk = simulations.simulator.world.disk.Disk(random.Random(1))
 
     def open(self) -> tuple[Journal, tuple[Record, ...]]:
         """The store, and the records in it."""

@@ -16,8 +16,8 @@ from typing import Protocol
 
 import pytest
 
-from simulations.simulator import network as simulated
-from simulations.simulator.timeline import Timeline
+from simulations.simulator.world import network as simulated
+from simulations.simulator.world.timeline import Timeline
 from simulations.testbeds.ports import free_port
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send

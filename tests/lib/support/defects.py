@@ -19,12 +19,12 @@ import simulations.simulator.run
 from ring.changes import _lifted
 from ring.merge import _wins
 from ring.space import Space
-from simulations.simulator import cluster_keys, policies
-from simulations.simulator.faults import FAULTS
+from simulations.simulator.faults.catalog import FAULTS
 from simulations.simulator.outcome import Outcome
 from simulations.simulator.parallel import cores, run_all
 from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.run import run
+from simulations.simulator.workloads import cluster_keys, policies
 from support.mutation import Mutation
 from weaveipam.core.decisions import electors
 from weaveipam.core.decisions.acceptor import Acceptor

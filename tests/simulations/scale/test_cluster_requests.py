@@ -8,7 +8,7 @@ import pytest
 
 from simulations.scale.fleet import Fleet, Host, Shape
 from simulations.scale.policies import POLICIES
-from simulations.simulator.links import Quality
+from simulations.simulator.world.links import Quality
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport
 

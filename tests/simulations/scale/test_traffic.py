@@ -5,8 +5,8 @@ from __future__ import annotations
 from random import Random
 
 from simulations.scale.traffic import CountingNetwork, Traffic
-from simulations.simulator.network import Quality
-from simulations.simulator.timeline import Timeline
+from simulations.simulator.world.network import Quality
+from simulations.simulator.world.timeline import Timeline
 from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
 

@@ -8,12 +8,12 @@ from dataclasses import replace
 import pytest
 
 from ring.address import Family
-from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.facts import Fact, Observed
 from simulations.simulator.outcome import BAND_CELLS
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
-from simulations.simulator.views import count_free_addresses, is_ready, owned_by, runs_of, view_of
+from simulations.simulator.workloads.clients import ClientBehaviour
+from simulations.simulator.world.views import count_free_addresses, is_ready, owned_by, runs_of, view_of
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Order
 

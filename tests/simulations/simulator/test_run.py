@@ -10,13 +10,13 @@ from collections.abc import Callable
 
 import pytest
 
-from simulations.simulator import faults
+from simulations.simulator.faults import catalog
 from simulations.simulator.landmarks import LANDMARKS
-from simulations.simulator.machine import NodeError
 from simulations.simulator.outcome import Violation
 from simulations.simulator.plan import Plan
 from simulations.simulator.run import CORE, pools_of, run, run_guarded
 from simulations.simulator.simulated_stage import SimulatedStage
+from simulations.simulator.world.machine import NodeError
 
 StageOf = Callable[..., SimulatedStage]
 
@@ -99,7 +99,7 @@ def test_an_outcome_says_what_was_run() -> None:
         "clients",
         "seal",
         "birth",
-        *faults.draw("3", ("loss", "stop")),
+        *catalog.draw("3", ("loss", "stop")),
     }
     assert set(outcome.reached) == set(LANDMARKS)
     assert outcome.held

@@ -9,7 +9,7 @@ import pytest
 from simulations.simulator.facts import Fact, Observed, RecordsLost
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.stage import UNDECRYPTABLE_EVENTS
-from simulations.simulator.views import is_ready, view_of
+from simulations.simulator.world.views import is_ready, view_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
 from weaveipam.core.protocol.requests.allocation import GetAllocations

@@ -1,0 +1,5 @@
+"""
+The simulated clients, which send requests to the daemons during a run.
+
+Start with `clients`.
+"""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
-import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
@@ -22,12 +21,10 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.relay import Relay
-from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_5, check_out
+from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, check_out
 from weaveipam import AsyncClient, Client, IncompleteError
-from weaveipam.cli.backup.file import Backup, encode_backup
 from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.storage.store import STORE_NAME, Store
-from weaveipam.integrations.migration.allocation_records import read_record
 
 pytestmark = pytest.mark.slow
 
@@ -325,7 +322,7 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
     assert address == b.use("db") == c.use("db")
 
 
-@pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, PREVIOUS])
+@pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, PREVIOUS])
 def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: SourcesOf, commit: str) -> None:
     """
     Daemons upgraded together keep identities, allocations and names.
@@ -415,18 +412,16 @@ def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, pr
 
 
 @pytest.mark.nightly
-def test_records_agree_through_an_upgrade_from_0_5_and_back(
-    make_hosts: MakeHosts, sources_of: SourcesOf
-) -> None:
+def test_records_agree_through_an_upgrade_and_back(make_hosts: MakeHosts, previous: Path) -> None:
     """
     A rolling upgrade and downgrade keeps the records and their TTLs, and revives no released key.
 
     In each step, one daemon misses an allocation, a release and a renewal while it is down.
     """
     a, b, c = hosts = make_hosts("abc")
-    run(dict.fromkeys(hosts, sources_of(RELEASE_0_5)))
+    run(dict.fromkeys(hosts, previous))
     had = {f"{host.name}-renewed": host.allocate(f"{host.name}-renewed", durable=True) for host in hosts}
-    steps = [(host, sources) for sources in (None, sources_of(RELEASE_0_5)) for host in hosts]
+    steps = [(host, sources) for sources in (None, previous) for host in hosts]
     for number, (host, sources) in enumerate(steps, start=1):
         other = hosts[hosts.index(host) - 1]
         other.allocate("released", durable=True)
@@ -444,39 +439,3 @@ def test_records_agree_through_an_upgrade_from_0_5_and_back(
     ttls = {item["key"]: item["ttl"] for host in (b, c) for item in host.ask("GET", "/v1/allocations")}
     assert [ttls[f"{name}-renewed"] for name in "cab"] == [3600 * 4, 3600 * 5, 3600 * 6]
     assert not any(host.events("next-life") or host.events("wire-version") for host in hosts)
-
-
-def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(
-    make_hosts: MakeHosts, previous: Path, tmp_path: Path
-) -> None:
-    """A 0.4 daemon assigns no held address, and its own command restores the keys that it cannot be sent."""
-    a, b, old = make_hosts("abc")
-    run({a: None, b: None, old: previous})
-    nodes = {"10.40.0.1": "b", "10.40.0.2": "c"}
-    records = [
-        read_record({"key": "vm", "node": it, "addresses": [{"range": ip}]}) for ip, it in nodes.items()
-    ]
-    pool = {"name": "vms", "ranges": ["10.40.0.1-10.40.0.3"]}
-    (file := tmp_path / "backup.json").write_bytes(
-        encode_backup(Backup("", "0" * 16, "", [], [pool], records))
-    )
-    restore = ("backup", "restore", str(file))
-
-    assert "runs an earlier release" in forks.run("--socket", old.socket, *restore).stderr
-    assert "c runs an earlier release" in forks.run("--socket", a.socket, *restore).stdout
-    old.wait(lambda: "vms" in old.pools(), "sure of the pool")
-    assert "10.40.0.3" == old.allocate("pod", pools=["vms"])
-    own = [*WEAVEIPAM, "--socket", str(old.socket), *restore, "--node", "c"]
-    subprocess.run(own, cwd=previous, check=True, capture_output=True)
-
-    assert 0 == forks.run("--socket", a.socket, *restore).returncode
-    assert ("10.40.0.1", "10.40.0.2") == (b.held()["vm"], old.held()["vm"])
-    assert [[], []] == [each["hold"] for each in a.ask("GET", "/v1/pools")]
-
-    # It ignores the blocks that are held for nodes, and still takes part in later decisions.
-    hold = {"hold": ["10.42.0.130"], "held_blocks": ["a=10.42.0.128/27"]}
-    a.ask("POST", "/v1/pools", {"name": "split", "ranges": ["10.42.0.0/24"], "per_node": ["/27"], **hold})
-    old.wait(lambda: "split" in old.pools(), "sure of the pool")
-    assert "10.42.0.131" == a.allocate("in-block", pools=["split"])
-    old.ask("PATCH", "/v1/pools/split", {"manual": True})
-    assert old.allocate("in-block", pools=["split"]).startswith("10.42.0.")

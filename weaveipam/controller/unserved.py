@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from weaveipam.client.errors import RefusedError
 from weaveipam.controller.manager import Controller, Manager, Unserved
 from weaveipam.core.protocol.findings import FINDINGS_MAX, OBJECT_UNSERVED, Problem, one_line
 from weaveipam.core.protocol.wording import listed
@@ -54,14 +53,10 @@ class UnservedReporter:
         lasting = [item for item in unserved if now - self._since[item.kind, item.name] >= UNSERVED_S]
         if not (lasting or self._has_reported or (self._may_be_stale and not unserved)):
             return
-        try:
-            count = len({(item.kind, item.name) for item in lasting})
-            problems = describe(lasting)
-            details, subjects = [it.detail for it in problems], [it.subject for it in problems if it.subject]
-            await self._manager.daemon.report_unserved(details, count, subjects)
-        except RefusedError as error:
-            if error.reason != "not-found":  # COMPAT(0.4.0, running): the daemon lacks this route
-                raise
+        count = len({(item.kind, item.name) for item in lasting})
+        problems = describe(lasting)
+        details, subjects = [it.detail for it in problems], [it.subject for it in problems if it.subject]
+        await self._manager.daemon.report_unserved(details, count, subjects)
         self._has_reported, self._may_be_stale = bool(lasting), False
 
     def _collect(self) -> Iterator[Unserved]:

@@ -272,8 +272,8 @@ def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(
     assert held(three, "abc") == {}
 
 
-def test_the_disk_counts_if_the_electors_cannot_list_their_records(three: Cluster) -> None:
-    """The disk counts if the electors cannot list their records, as earlier releases ignore the query."""
+def test_a_restored_disk_waits_for_electors_that_list_their_records(three: Cluster) -> None:
+    """A restored disk is not trusted while the electors ignore the query, as unsupported releases do."""
     had = give(three, "c", "vm")
     three.run(2)
     three.outdated = {"a", "b"}
@@ -282,7 +282,12 @@ def test_the_disk_counts_if_the_electors_cannot_list_their_records(three: Cluste
     three.run(10)
     restore(three, "c", three.hosts["c"].disk)
     three.run(10)
+    assert three.answer("c", Allocate("vm", durable=True), 60).reason is Reason.NOT_READY
 
+    three.outdated = set()
+    for name in "ab":
+        three.start(name)
+    three.run(10)
     assert give(three, "c", "vm") == had
 
 

@@ -10,11 +10,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ring.ring import Peer
-from weaveipam.cli.common import Failure, Refused, ask
+from weaveipam.cli.common import ask
 from weaveipam.cli.records.listing import LIST_WAIT_S
 from weaveipam.client.silent_members import state_of
 from weaveipam.client.sync_transport import target_of
-from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.rules import RULES
 
 
@@ -35,43 +34,25 @@ class Members:
 
 
 def read_members(local: str) -> Members:
-    """
-    Probes all members with an empty restore request, and returns their state.
-
-    Raises:
-        Failure: the local daemon, named `local`, runs a release that does not support restores.
-    """
-    try:
-        probe = ask("POST", target_of("cluster", "restore", wait_s=LIST_WAIT_S), {"claims": []}, LIST_WAIT_S)
-    except Refused as refused:
-        if refused.reason != Reason.NOT_FOUND:
-            raise
-        raise Failure(
-            f"daemon {local} runs an earlier release, which cannot protect addresses during a restore",
-            "nothing was changed. Upgrade that daemon, or run the restore against an upgraded one",
-        ) from None
-    # Ignore the earlier identities of daemons, which never respond. The response also lists the members that
-    # are reachable but rejected the request because they run an earlier release. Those have no
-    # `seconds_in_state`.
-    unanswered = [member for member in probe["unanswered"] if not member["earlier"]]
-    silent = {member["name"] for member in unanswered if member["seconds_in_state"] is not None}
+    """Probes all members with an empty restore request to the daemon `local`, and returns their state."""
+    probe = ask("POST", target_of("cluster", "restore", wait_s=LIST_WAIT_S), {"claims": []}, LIST_WAIT_S)
+    # Ignore the earlier identities of daemons, which never respond.
+    unavailable = {
+        member["name"]: f"did not respond ({state_of(member)})"
+        for member in probe["unanswered"]
+        if not member["earlier"]
+    }
     members = [
         member
         for member in ask("GET", "/v1/members")
         if not (member["removed"] or member["closed"] or member["state"] == "left")
     ]
     running = frozenset(
-        (member["name"], member["incarnation"]) for member in members if member["name"] not in silent
+        (member["name"], member["incarnation"]) for member in members if member["name"] not in unavailable
     )
     electors: dict[Peer, bool] = {}
     for elector in ask("GET", "/v1/decisions")["electors"]:
         name, incarnation = elector["name"], elector["incarnation"]
         electors[Peer(name, int(incarnation, 16))] = (name, incarnation) in running
-    unavailable: dict[str, str] = {}
-    for member in unanswered:
-        if member["name"] in silent:
-            unavailable[member["name"]] = f"did not respond ({state_of(member)})"
-        else:
-            unavailable[member["name"]] = "runs an earlier release"
     has_quorum = RULES.is_majority(electors, [peer for peer, is_running in electors.items() if is_running])
     return Members(local, frozenset(member["name"] for member in members), running, unavailable, has_quorum)

@@ -75,8 +75,6 @@ class DecisionRequest:
     """Electors that have been unreachable for a while. They are replaced unless they promise."""
     marks: frozenset[Peer] = frozenset()
     """Members to mark as absent, unless they promise."""
-    ends_absences: bool = False
-    """Whether to stop marking members as absent, because a 0.3.0 daemon requests admission."""
     name_space: tuple[RingRanges, ...] = ()
     """All name addresses: the hidden addresses that represent sticky names and cluster-wide keys."""
     may_have_records: bool = False
@@ -164,7 +162,7 @@ class Proposal:
     """
     Whether a member that has promised runs 0.3.0, and so would drop the absence marks.
 
-    That release is unsupported, but it must not cause a duplicate IP.
+    COMPAT(0.3.0, running): that release is unsupported, but it must not cause a duplicate IP.
     """
     asks_names: bool = False
     """Whether the members are asked for the names in use."""
@@ -274,7 +272,6 @@ class Proposal:
             tuple(sorted(self.request.forced)),
             self.vacates,
             self.asks_names,
-            fetches=self.asks_names,
         )
 
     def add_promise(self, member: Peer, promise: Promise) -> Proposal:
@@ -533,7 +530,7 @@ class Proposal:
     def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
         """Returns the absence marks after this decision, or None if a member's release lacks such marks."""
         config, silent = self.state.config, self.participants - self.promised
-        if self.ignores_absences or self.request.ends_absences:
+        if self.ignores_absences:
             return None
         candidacies = (self.candidacies[member] for member in silent.intersection(self.candidacies))
         if config.absent is None and not all(candidacy.obeys_absences for candidacy in candidacies):

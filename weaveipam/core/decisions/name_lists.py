@@ -116,7 +116,6 @@ class NameLists:
         promise, lists, store = self._acceptor.build_promise(request, now), self._lists, self._local.names
         if not request.names:
             return promise
-        promise = replace(promise, fetches=True)
         if lists.own is None:
             local_names = own_names(self._local)
             first_names = tuple(islice(local_names, self._page_size + 1))

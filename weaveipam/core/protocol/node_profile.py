@@ -115,7 +115,7 @@ class NodeProfile(NamedTuple):
     The published form of `held`, which maps each address to its election term.
 
     If two nodes hold the same address, the node with the higher term keeps it. None means that the node
-    chooses announcers by hash alone, as all releases up to 0.3.0 do.
+    chooses announcers by hash alone, because its terms do not fit into its profile.
     """
     is_cordoned: bool = False
     """Whether the node holds addresses in `local` mode and may be shut down soon."""
@@ -137,7 +137,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         **{key: list(map(str, values[key])) for key in ("gateways", "silent", "quiet", "deaf")},
         "held": sorted(map(str, profile.held)),
         "links": [[link.name, list(map(str, link.addresses)), *link[2:]] for link in profile.links],
-        # COMPAT(0.4.0, running): that release expects each MAC address to be wrapped in a list.
+        # COMPAT(0.5.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
     }

@@ -366,7 +366,7 @@ class Pool:
     With `per_node`, the blocks that contain held addresses during a restore, sorted.
 
     A node prefers its own earlier block, and avoids those of other nodes, but this field never determines an
-    owner. COMPAT(0.4.0, running): that release drops the field, so `==` ignores it.
+    owner. COMPAT(0.4.0, stored): that release has stored pools without the field, so `==` ignores it.
     """
 
     @property

@@ -51,7 +51,7 @@ class Comparison:
         """
         Keeps or deletes each unverified allocation, and adopts the records that the disk lacks.
 
-        `records` is None if the electors cannot list their records. All allocations are then kept.
+        `records` is None if the cluster does not replicate yet. All allocations are then kept.
         """
         by_place = {record.place: record for record in records or ()}
         outdated = [

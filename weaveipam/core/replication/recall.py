@@ -36,7 +36,7 @@ from weaveipam.core.replication.record_fetch import PAUSE_MAX, RecordFetch, Send
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
+from weaveipam.core.state.membership_view import MembershipView, display_name
 from weaveipam.core.state.name_store import NameList, Place, names_in_use
 from weaveipam.core.state.replicas import is_durable_record, record_place
 from weaveipam.core.state.sticky_names import released_name_place, sticky_name_of
@@ -101,7 +101,7 @@ class Recall:
 
     def why_waiting(self) -> str:
         """Returns the error message for a request that is still waiting for the electors' records."""
-        replied = () if self._fetch is None else (*self._fetch.responses, *self._fetch.unable)
+        replied = () if self._fetch is None else self._fetch.responses
         silent = [display_name(peer, self._membership) for peer in sorted(self._state.electors - {*replied})]
         obstacle = (
             f"{listed(silent)} did not respond" if self._fetch and silent else "it has not been admitted yet"
@@ -221,18 +221,10 @@ class Recall:
         return [*self._ask_for_page(elector, now), *self._advance(now)]
 
     def _advance(self, now: float) -> list[Step]:
-        """
-        Once a quorum has replied, starts the second phase, or applies the result of the second phase.
-
-        The fetch ends without records if a quorum has replied, but too few reachable electors can list them.
-        """
+        """Once a quorum has replied, starts the second phase, or applies the result of the second phase."""
         fetch, electors = self._fetch, self._state.electors
-        if fetch is None:
+        if fetch is None or not RULES.is_majority(electors, fetch.responses):
             return []
-        if not RULES.is_majority(electors, fetch.responses):
-            may_reply = any(is_present(peer, self._membership) for peer in fetch.awaited)
-            has_replied = RULES.is_majority(electors, {*fetch.responses, *fetch.unable})
-            return self._finish(None, now) if has_replied and not may_reply else []
         if self._places is None:
             return self._finish([*chain(*fetch.responses.values())], now)
         self._fetch = RecordFetch(self._second_phase_spans(self._places), electors, self._rng, is_brief=False)

@@ -213,7 +213,7 @@ class Reconciliation:
         if fetch.awaited:
             return []
         progress.fetch = None
-        if member in fetch.unable or not self._may_compare():
+        if not self._may_compare():
             return []
         differences = {each.place: each for each in self._unconfirmed(member, fetch.ranges)}
         if (pages := fetch.responses.get(member)) is not None:

@@ -73,8 +73,6 @@ class RecordFetch:
 
         A member that has confirmed the digest is neither in this dictionary nor awaited.
         """
-        self.unable: set[Peer] = set()
-        """COMPAT(0.4.0, running): members that have replied, but do not list their records."""
 
     def _new_source(self) -> _Source:
         return _Source(self.ranges, self._rng.getrandbits(63))
@@ -102,15 +100,13 @@ class RecordFetch:
         if source is None or reply.done != (source.request,):
             return None
         is_first_reply, source.has_replied = not source.has_replied, True
-        if page is None and is_first_reply and not reply.agrees:
-            # Until it has heard from a member, this daemon writes a wire version that omits the query.
-            source.request = self._rng.getrandbits(63)
+        if reply.agrees:
+            del self._sources[member]
             return ()
         if page is None:
-            del self._sources[member]
-            if not reply.agrees:
-                self.unable.add(member)
-            return ()
+            # Until it has heard from a member, this daemon writes a wire version that omits the query.
+            source.request = self._rng.getrandbits(63)
+            return () if is_first_reply else None
         # `listed` changes when a decision replaces all of the member's records. The earlier pages are then
         # outdated, so start over.
         if source.pages and source.pages[0].list_number != page.listed:

@@ -68,7 +68,7 @@ class NameRequest:
     """The number of the last decision that the sender knows."""
     entries: tuple[NameEntry, ...]
     query: Annotated[RecordQuery | None, Since(4)] = None
-    """A request for records. COMPAT(0.4.0, running): that release ignores it, and replies without a page."""
+    """A request for records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class NameReply:
     is_full: Annotated[bool, Since(4)] = False
     """Whether the sender now stores more names than a cluster is allowed to have."""
     keeps_durable: Annotated[bool, Since(4)] = False
-    """Whether the sender keeps the records of allocations without a name. Release 0.3.0 soon deletes them."""
+    """Whether the sender keeps the records of unnamed allocations. COMPAT(0.3.0, running): it does not."""
     page: Annotated[RecordPage | None, Since(4)] = None
     """The result of the request's `query`."""
     agrees: Annotated[bool, Since(4)] = False

@@ -50,7 +50,7 @@ class AdmissionRequest:
     """
     knows_absences: bool = False
     """
-    Whether the new daemon's configuration has `absent`. If not, a decision must first clear all absences.
+    Whether the new daemon's configuration has `absent`. If only the elector's has it, it is not admitted.
 
     This field has no `Since`, because the first packet to an elector is written in the previous wire version.
     """
@@ -135,7 +135,7 @@ class Prepare:
     A member whose configuration has a different digest does not promise.
     """
     fetches: Annotated[bool, Since(4)] = False
-    """Whether the proposer can fetch names in pages. COMPAT(0.4.0, running): only that release reads this."""
+    """Unused. Fields are encoded by position, so it must stay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +189,7 @@ class Promise:
     candidacy: Annotated[Candidacy | None, Since(4)] = None
     """The sender's suitability as an elector."""
     fetches: Annotated[bool, Since(4)] = False
-    """Whether the sender can fetch names in pages. COMPAT(0.4.0, running): only that release reads this."""
+    """Unused. Fields are encoded by position, so it must stay."""
     offer: Annotated[int, Since(4), Flag.NEEDED] = 0
     """If it is not 0, `names` and `ended` must be fetched in pages, using this ID in `NamePageQuery`."""
 

@@ -258,7 +258,7 @@ spec:
           type: spc_t
       containers:
         - name: controller
-          image: weaveipam:0.5.0
+          image: weaveipam:0.6.0
           args:
             - controller
             - --http=127.0.0.1:6786

@@ -14,3 +14,6 @@ releaseSeries:
   - major: 0
     minor: 5
     contract: v1beta2
+  - major: 0
+    minor: 6
+    contract: v1beta2

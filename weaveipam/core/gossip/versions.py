@@ -54,7 +54,7 @@ class Versions:
         Returns whether the sender of a readable packet runs 0.2.0, and must therefore be rejected.
 
         This checks the highest version that the sender supports. The version of the packet itself proves
-        nothing, because 0.4.0 also writes the wire version of 0.2.0 until it knows the receiver.
+        nothing, because 0.5.0 also writes the wire version of 0.2.0 until it knows the receiver.
         """
         return header.max_version == VERSION_OF_0_2 < self._wire.current.version
 

@@ -41,8 +41,8 @@ pytestmark = [
 
 ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=10m"
 DAEMONSET = "kubectl -n kube-system get daemonset weaveipam"
-NEW_FLAG = "--from-replicas"
-"""A flag of `backup` that 0.4.0 lacks. It tells the images apart even if their versions are equal."""
+NEW_FLAG = "--max-size"
+"""A flag of `backup` that 0.5.0 lacks. It tells the images apart even if their versions are equal."""
 OBJECTS = """
 apiVersion: weaveipam.io/v1
 kind: WeavePool
@@ -249,7 +249,7 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
 
 
 def load_previous_release(user: User) -> None:
-    """Checks out 0.4.0 as `previous`, and loads its image under the default name."""
+    """Checks out the previous release as `previous`, and loads its image under the default name."""
     previous = check_out(PREVIOUS, user.checkout / "previous")
     archive = user.checkout / "previous.tar"
     subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)

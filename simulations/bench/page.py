@@ -81,7 +81,7 @@ class Page:
             origins: For each table's title, a sentence that says where the table was measured. The page shows
                 it below each excerpt of that table.
         """
-        rows = {(table.title, row.text): (table, row) for table in tables for row in table.rows}
+        rows = {(table.title, row.text): (table, _round(row)) for table in tables for row in table.rows}
         parts = [self.introduction]
         if summary := "".join(f"- {sentence}\n" for sentence in self._sentences(rows)):
             parts.append(summary)
@@ -102,6 +102,17 @@ class Page:
         for sentence, cells in self.headlines.items():
             if all(values := [readings.get(cell) for cell in cells]):
                 yield sentence.format(*values)
+
+
+def _round(row: Row) -> Row:
+    """Rounds measurements to two significant digits, because one run supports no more. Counts stay exact."""
+    return replace(
+        row,
+        values=[
+            value if value is None or (not row.unit and value % 1 == 0) else float(f"{value:.2g}")
+            for value in row.values
+        ],
+    )
 
 
 def render_table(table: Table) -> str:

@@ -19,7 +19,7 @@ CHECKOUT := $(INSTALLED)/checkout
 # The environment, the cache and the output of `make docs`.
 DOCS := build/docs
 # The parts that `make sim-nightly` runs.
-PARTS := seeds tests defects coverage
+PARTS := seeds tests fresh defects coverage
 # What `make kubernetes` installs, and where. Set KUBEBUILDER_ASSETS to use other binaries.
 KUBERNETES_VERSION := 1.34.3
 HELM_VERSION := 4.2.0
@@ -120,9 +120,10 @@ sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly te
 	    tests)
 	      $(MAKE) image ARGS=--if-possible
 	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly ;;
+	    fresh) $(MAKE) test-fresh ;;
 	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
 	    coverage) $(MAKE) coverage ;;
-	    *) echo "Unknown part '$$part'. PARTS accepts seeds, tests, defects and coverage." >&2; exit 1 ;;
+	    *) echo "Unknown part '$$part'. Choose from seeds, tests, fresh, defects and coverage." >&2; exit 1 ;;
 	  esac
 	done
 

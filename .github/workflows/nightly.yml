@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # Each part takes up to hours, so it gets its own job to stay within GitHub's time limit.
-        part: [seeds, tests, defects, coverage]
+        part: [seeds, tests, fresh, defects, coverage]
     uses: ./.github/workflows/privileged.yml
     with:
       command: .ci/run setup && make sim-nightly PARTS=${{ matrix.part }}

@@ -14,13 +14,13 @@ jobs:
     permissions:
       contents: read
 
-  # Includes the tests that need root or Kubernetes, which the job above skips. A full run skips the image
-  # tests on main, so they are requested by name. `make image` fails if the image cannot be built here, whereas
-  # the step `image` alone would then skip them.
+  # Includes the tests that need root or Kubernetes, which the job above skips. A full run skips the steps
+  # `fresh` and `image` on main, so they are requested by name. `make image` fails if the image cannot be built
+  # here, whereas the step `image` alone would then skip its tests.
   ci:
     uses: ./.github/workflows/privileged.yml
     with:
-      command: .ci/run && make image && .ci/run image
+      command: .ci/run && make image && .ci/run fresh image
     permissions:
       contents: read
 

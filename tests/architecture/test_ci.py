@@ -72,7 +72,7 @@ def run(repository: Path, *arguments: str, **variables: str) -> tuple[int, str, 
 def test_a_full_run_on_main_has_every_step_but_the_long_ones(repository: Path) -> None:
     """A full run executes each target once, and continues after failures in the foreground and background."""
     listed = [line.split()[0] for line in run(repository, "--list")[1].splitlines()]
-    named = run(repository, *(step for step in listed if step != "image"))[2]
+    named = run(repository, *(step for step in listed if step not in {"fresh", "image"}))[2]
 
     assert listed == re.findall(r"^step_(\w+)\(\)", SCRIPT.read_text(), re.MULTILINE)
     for failing in ("test", "check"):
@@ -103,7 +103,9 @@ def test_every_commit_of_a_branch_selects_long_tests(repository: Path) -> None:
     commit(repository, "CHANGELOG.md")
     bench = "test-all -m nightly tests/simulations/bench"
 
-    assert {bench, "image --if-possible"} <= set(run(repository)[2])
+    _, output, targets = run(repository)
+    assert {bench, "image --if-possible"} <= set(targets)
+    assert "== fresh" in output
     assert run(repository, "long", CI_BASE="main~")[2] == [*SETUP, f"{bench} tests/simulations/scale"]
     git(repository, "update-ref", "refs/remotes/origin/main", "main")
     git(repository, "branch", "--delete", "main")

@@ -27,6 +27,10 @@ ACTIONLINT_VERSION := 1.7.12
 KUBERNETES := .cache/kubernetes-$(KUBERNETES_VERSION)
 TOOLS := $(KUBERNETES)/helm-$(HELM_VERSION)-actionlint-$(ACTIONLINT_VERSION)
 export KUBEBUILDER_ASSETS ?= $(CURDIR)/$(KUBERNETES)/bin
+# What `make netbox` installs, and where. NetBox pins the versions of its own dependencies.
+NETBOX_VERSION := 4.7.3
+NETBOX := .cache/netbox-$(NETBOX_VERSION)
+export NETBOX_PREFIX ?= $(CURDIR)/$(NETBOX)
 
 SHELL := /bin/sh
 .SHELLFLAGS := -eu -c
@@ -39,7 +43,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: sim-nightly wheel image release docs generate lock clean
+.PHONY: netbox sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
 	@echo "make TARGET [ARGS=...]"
@@ -85,6 +89,10 @@ coverage: $(VENV)/dev $(VENV)/installed ## report the lines and branches that no
 kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd, dockerd, Helm
 kubernetes: $(KUBERNETES)/bin/dockerd-testing
 
+netbox: $(NETBOX)/installed $(VENV)/installed ## install NetBox for its nightly tests
+	@echo "Starting NetBox. The first start migrates its database, which takes about ten minutes."
+	exec $(BIN)/python -m simulations.testbeds.netbox.real
+
 image: $(VENV)/installed ## build deploy/Dockerfile into .cache for the image tests (takes minutes)
 	@exec $(BIN)/python -m simulations.testbeds.kubernetes.dockerfile $(ARGS)
 
@@ -119,6 +127,7 @@ sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly te
 	    seeds) $(BIN)/python -m simulations run --seeds "$$first-$$((first + 999))" ;;
 	    tests)
 	      $(MAKE) image ARGS=--if-possible
+	      $(MAKE) netbox || true
 	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly ;;
 	    fresh) $(MAKE) test-fresh ;;
 	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
@@ -310,3 +319,15 @@ $(KUBERNETES)/bin/containerd: | $(KUBERNETES)/installed $(VENV)/installed
 $(KUBERNETES)/bin/dockerd-testing: | $(KUBERNETES)/installed $(VENV)/installed
 	@echo "Installing dockerd from Debian testing into $(@D)"
 	$(BIN)/python -m simulations.testbeds.docker $(@D) || true
+
+# --- NetBox for tests --------------------------------------------------------------------------
+
+# NetBox needs a newer Python than weaveipam does. Its database driver is compiled, and needs libpq-dev.
+$(NETBOX)/installed:
+	@$(need_micromamba)
+	echo "Installing NetBox $(NETBOX_VERSION) from PyPI into $(NETBOX): 700 MB on disk"
+	rm -rf $(NETBOX)
+	micromamba create --quiet --yes --prefix "$(CURDIR)/$(NETBOX)" --override-channels --channel conda-forge \
+	  python=3.12 pip
+	CFLAGS=-O0 $(NETBOX)/bin/python -m pip install --quiet netbox==$(NETBOX_VERSION)
+	touch $@

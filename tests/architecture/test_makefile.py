@@ -64,6 +64,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "test-fresh",
         "coverage",
         "kubernetes",
+        "netbox",
         "image",
         "check",
         "bench",

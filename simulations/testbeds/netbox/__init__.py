@@ -1,1 +1,1 @@
-"""A fake NetBox REST API for tests, with fault injection. Start reading with `server`."""
+"""NetBox for tests: a fake REST API with fault injection in `server`, and the real product in `real`."""

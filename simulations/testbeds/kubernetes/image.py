@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
 from simulations.testbeds.kubernetes import archives, image_contents, layers
@@ -49,10 +49,8 @@ class Image:
             OSError: a file of the installation cannot be read, or a layer cannot be written.
         """
         self.name = name
-        CACHE.mkdir(parents=True, exist_ok=True)
         key = image_contents.machine_key()
-        self._machine = _cached_layer(f"machine-{key}") or _write_layer(f"machine-{key}", _fill_machine)
-        os.utime(self._machine)
+        self._machine = _machine_layer(key)
         # Most modules have not changed since the previous image, so reuse its bytecode.
         previous = _cached_layer(f"sources-{key}")
         compiled = {} if previous is None else image_contents.compiled_modules(previous)
@@ -72,6 +70,41 @@ class Image:
     def _pack(self, archive: Path, omitted: Collection[Path]) -> None:
         digests = {path: _digest(path) for path in (self._machine, self._sources)}
         archives.write(archive, [self.name], _SETTINGS, digests, omitted)
+
+
+def save_product(archive: Path, name: str, binaries: Sequence[Path], links: Mapping[str, str]) -> None:
+    """
+    Writes an image that runs another product as root, for nodes that already have the weaveipam image.
+
+    The image shares weaveipam's base layer, which has a shell and iptables, so the archive omits that layer.
+
+    Args:
+        archive: The file to write.
+        name: The image's name, including the registry and tag.
+        binaries: The files to install in /usr/local/bin, with their libraries. The first is the entry point.
+        links: The target of each symlink to add or replace, keyed by the symlink's path.
+    """
+    path = archive.with_suffix(".layer")
+    layer = Layer(path)
+    for binary in binaries:
+        layer.file(PurePosixPath("/usr/local/bin", binary.name), binary.read_bytes(), executable=True)
+    for library in image_contents.libraries(binaries):
+        layer.file(PurePosixPath(library), library.read_bytes(), executable=True)
+    for link, target in links.items():
+        layer.link(PurePosixPath(link), target)
+    layer.close()
+    base = _machine_layer(image_contents.machine_key())
+    settings = {"Env": _SETTINGS["Env"], "Entrypoint": [binaries[0].name]}
+    archives.write(archive, [name], settings, {base: _digest(base), path: layers.digest(path)}, [base])
+    path.unlink()
+
+
+def _machine_layer(key: str) -> Path:
+    """Returns the base layer for a `machine_key`, and builds it unless it is cached."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    path = _cached_layer(f"machine-{key}") or _write_layer(f"machine-{key}", _fill_machine)
+    os.utime(path)
+    return path
 
 
 def _cached_layer(name: str) -> Path | None:

@@ -96,13 +96,24 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+          # /healthz succeeds before the first sync, and even if every sync fails. So wait for the rule that a
+          # successful sync adds, in either iptables variant, or for the table of --use-nftables-for-netpol.
           startupProbe:
-            httpGet:
-              host: 127.0.0.1
-              port: 20244
-              path: /healthz
+            exec:
+              command:
+                - sh
+                - -c
+                - |
+                  for save in iptables-save ip6tables-save; do
+                    { xtables-nft-multi $save -t filter; xtables-legacy-multi $save; } 2>/dev/null |
+                      grep -q '^-A KUBE-ROUTER-FORWARD .*0x20000' && exit
+                  done
+                  nft list tables 2>/dev/null | grep -q kube-router && exit
+                  echo "kube-router has not installed its rules. See its log."
+                  exit 1
             periodSeconds: 2
-            failureThreshold: 150
+            timeoutSeconds: 30
+            failureThreshold: 300
           readinessProbe:
             httpGet:
               host: 127.0.0.1

@@ -1,9 +1,9 @@
-"""The guide docs/migration/live.md works on real kubelets, from a VXLAN network like Flannel's."""
+"""The guide docs/migration/live.md works on real kubelets, from Flannel or from an imitation of it."""
 
 from __future__ import annotations
 
-import json
 import os
+import re
 import select
 import shutil
 import socket
@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
 from ipaddress import ip_address, ip_network
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -18,28 +19,28 @@ import yaml
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
-from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import PROXY, Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import PODS, WEAVEIPAM, User, sections
+from support.flannel import OLD, OLD_RANGE, Flannel, ImitatedFlannel, OldNetwork, shell
+from support.kubernetes_page import PATIENCE_S, PODS, WEAVEIPAM, User, sections
 from support.management import until
+from support.product_images import KUBE_ROUTER, flannel_binaries, kube_router_binaries, load_image
 from weaveipam import __version__
 
 pytestmark = [
     needs_helm,
     pytest.mark.cluster,
     pytest.mark.root,
-    pytest.mark.slow,
-    pytest.mark.timeout(1200),
+    pytest.mark.timeout(1800),
     pytest.mark.usefixtures("kubernetes_machine"),
 ]
 
-OLD, NEW = "10.244.", "10.245."
-OLD_RANGE = f"{OLD}0.0/16"
-STEPS = sections(ROOT / "docs" / "migration" / "live.md")
+NEW = "10.245."
+GUIDE = ROOT / "docs" / "migration" / "live.md"
+STEPS = sections(GUIDE, ROOT / "docs" / "security.md")
 WEB_SERVERS = PODS.replace('[sleep, "9999"]', '[sh, -c, "echo hello > index.html; exec httpd -f"]')
-SOURCE_PORT = 81
+SOURCE_PORT, DENIED_PORT = 81, 82
 KUBEADM = f"""
 apiVersion: v1
 kind: ConfigMap
@@ -61,14 +62,15 @@ spec:
       containers: [{{name: kube-proxy, image: kube-proxy}}]
 """
 """The objects that the guide changes. The testbed runs kube-proxy itself, so the DaemonSet has no pods."""
-DORMANT_POLICY = """
+POLICY = f"""
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: pods}
+metadata: {{name: pods}}
 spec:
-  podSelector: {}
-  ingress: [{from: [{podSelector: {}}]}]
+  podSelector: {{}}
+  ingress: [{{from: [{{podSelector: {{}}}}], ports: [{{port: 80}}, {{port: {SOURCE_PORT}}}]}}]
 """
+"""Admits the pods of the namespace `default` to two ports."""
 
 
 @pytest.fixture
@@ -85,39 +87,11 @@ def user(tmp_path: Path) -> Iterator[User]:
         cluster.stop()
 
 
-def shell(node: Node, script: str, stdin: str | None = None) -> str:
-    """The output of a script on a node, which must succeed."""
-    done = node.run(["sh", "-euc", script], text=stdin, timeout_s=60)
-    assert 0 == done.returncode, done.stdout + done.stderr
-    return done.stdout
-
-
-def start_old_network(node: Node) -> None:
-    """Does what the old DaemonSet does at each start, on a host with a strict firewall and rp_filter."""
-    own, other = node.number, 3 - node.number
-    subnet, gateway = f"{OLD}{own}.0/24", f"{OLD}{other}.0"
-    ipam = {"type": "host-local", "subnet": subnet, "dataDir": "/run/old-network"}
-    bridge = {"type": "bridge", "isDefaultGateway": True, "hairpinMode": True, "mtu": 1450, "ipam": ipam}
-    script = f"""
-        sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=1
-        ip link add old.1 address 02:00:00:00:00:0{own} type vxlan id 1 dstport 8472 dev eth0 nolearning
-        ip address add {OLD}{own}.0/32 dev old.1
-        ip link set old.1 up
-        ip neighbour add {gateway} lladdr 02:00:00:00:00:0{other} dev old.1
-        bridge fdb add 02:00:00:00:00:0{other} dst {node_address(other)} dev old.1
-        ip route add {gateway}/24 via {gateway} dev old.1 onlink
-        iptables -w -P FORWARD DROP
-        iptables -w -A FORWARD -s {OLD_RANGE} -j ACCEPT
-        iptables -w -A FORWARD -d {OLD_RANGE} -j ACCEPT
-        iptables -w -t nat -N OLD
-        iptables -w -t nat -A OLD -m mark --mark 0x4000/0x4000 -j RETURN
-        iptables -w -t nat -A OLD -s {OLD_RANGE} ! -d {OLD_RANGE} -j MASQUERADE
-        iptables -w -t nat -A OLD -d {subnet} -j RETURN
-        iptables -w -t nat -A OLD ! -s {OLD_RANGE} -d {OLD_RANGE} -j MASQUERADE
-        iptables -w -t nat -A POSTROUTING -j OLD
-        cat > /etc/cni/net.d/10-flannel.conflist
-    """
-    shell(node, script, json.dumps({"cniVersion": "1.0.0", "name": "old", "plugins": [bridge]}))
+@pytest.fixture
+def products() -> None:
+    """Skips the test before its cluster starts, if a binary for Flannel or kube-router is missing."""
+    flannel_binaries()
+    kube_router_binaries()
 
 
 def follow(user: User, section: str, node: Node) -> None:
@@ -133,17 +107,18 @@ def restart_proxy(user: User, node: Node) -> None:
     node.start_proxy(yaml.safe_load(config)["clusterCIDR"])
 
 
-def reboot(user: User, node: Node) -> None:
-    """Reboots and uncordons a node. The old network starts first, and rewrites its conflist."""
+def reboot(user: User, node: Node, old: OldNetwork, *, enforced: bool) -> None:
+    """Reboots a node, which has its routes when it is uncordoned, and kube-router's rules if `enforced`."""
     before, keys = user.pods()[node.name], observe.pod_allocations(node).values()
     node.halt()
     node.boot()
-    start_old_network(node)
+    old.boot(node)
     node.start_kubelet()
     restart_proxy(user, node)
     follow(user, "Reboot or add a node", node)
     assert "proto 87" in shell(node, "ip route")
-    until(lambda: user.pods()[node.name] != before)
+    assert enforced == ("-A KUBE-ROUTER-FORWARD" in shell(node, "iptables-save -t filter"))
+    until(lambda: user.pods()[node.name] != before, PATIENCE_S)
     for key in keys:  # a real reboot releases them, but these nodes all keep the machine's boot ID
         observe.ask(node, f"/v1/allocations/{key}", "DELETE")
 
@@ -154,8 +129,12 @@ def add_pod(user: User, name: str, node: Node) -> None:
     user.run(f"kubectl wait --for=condition=Ready pod/{name} --timeout=4m")
 
 
-def assert_traffic(user: User, *networks: list[str]) -> None:
-    """The pods of each node are in these networks, and all of them reach each other and the Service."""
+def assert_traffic(user: User, *networks: list[str], enforced: bool) -> None:
+    """
+    The pods of each node are in these networks, and all of them reach each other and the Service.
+
+    The port that the policy denies is closed on the pods of the new network if and only if it is `enforced`.
+    """
     pods, nodes = observe.pods(user.cluster), {node.name: node for node in user.nodes}
     for name, expected in zip(nodes, networks, strict=True):
         addresses = [pod.address for pod in pods if pod.node == name]
@@ -165,22 +144,36 @@ def assert_traffic(user: User, *networks: list[str]) -> None:
     for node in nodes.values():  # kube-proxy needs a moment for a new endpoint
         for address in servers.values():
             user.repeat(f"node {node.number} iptables-save -t nat | grep -F 'destination {address}:80'")
+    namespaces = {pod.address: observe.network_namespace(nodes[pod.node], pod) for pod in pods}
+    for client, server in permutations(namespaces, 2):
+        if server.startswith(NEW):
+            assert_port(namespaces[client], namespaces[server], server, DENIED_PORT, is_open=not enforced)
     for pod in pods:
-        namespace = observe.network_namespace(nodes[pod.node], pod)
+        namespace = namespaces[pod.address]
         assert {} == probes.unreachable(namespace, [other.address for other in pods], 10)
         for address in (*servers.values(), *[service] * 8):
             assert probes.fetch(namespace, address, 80, 10) is None, (pod, address)
-    assert_sources(user, service)
+    assert_sources(namespaces, service)
 
 
-def assert_sources(user: User, service: str) -> None:
+def assert_port(client: Path, server: Path, address: str, port: int, *, is_open: bool) -> None:
+    """A listener in the namespace `server` becomes reachable from `client`, or unreachable."""
+
+    def connects() -> bool:
+        with in_network(client, socket.socket) as connection:
+            connection.settimeout(3)
+            return connection.connect_ex((address, port)) == 0
+
+    with in_network(server, partial(socket.create_server, (address, port), backlog=1024)):
+        until(lambda: connects() == is_open)  # kube-router needs a moment for a new pod
+
+
+def assert_sources(namespaces: dict[str, Path], service: str) -> None:
     """
     Through the Service, servers see the addresses that an enforced policy would need.
 
     On the same network this is the client pod. Otherwise it is in the guide's `ipBlock` for the pod CIDRs.
     """
-    pods, nodes = observe.pods(user.cluster), {node.name: node for node in user.nodes}
-    namespaces = {pod.address: observe.network_namespace(nodes[pod.node], pod) for pod in pods}
     with ExitStack() as stack:
         listeners = [
             stack.enter_context(in_network(namespace, partial(socket.create_server, (address, SOURCE_PORT))))
@@ -214,28 +207,35 @@ def assert_remaining(user: User, text: str) -> None:
     assert f"Still on the old network: {text}" in details()[0]
 
 
-def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
+def prepare(user: User, old: OldNetwork) -> None:
+    """Starts the old network, kube-proxy as kubeadm configures it, and a Service with a NetworkPolicy."""
+    user.run(f"kubectl apply -f - <<'END'\n{KUBEADM}END")
+    for node in user.nodes:
+        restart_proxy(user, node)
+    old.install(user)
+    user.run(f"kubectl apply -f - <<'END'\n{WEB_SERVERS}---{POLICY}END")
+    user.run(f"kubectl create service clusterip pods --tcp=80,{SOURCE_PORT}")
+    user.pods()
+
+
+def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
     """
-    Old and new pods reach each other at every step of the migration.
+    Follows the guide, with kube-router from the start if `enforced`, and checks the traffic at every step.
 
     This includes a node with pods of both networks, a rollback, reboots, and Weave Net's ports.
     """
     first, second = user.nodes
-    for node in user.nodes:
-        start_old_network(node)
-    user.run("kubectl annotate node --all flannel.alpha.coreos.com/backend-type=vxlan")
-    user.run(f"kubectl apply -f - <<'END'\n{WEB_SERVERS}---{KUBEADM}---{DORMANT_POLICY}END")
-    user.run(f"kubectl create service clusterip pods --tcp=80,{SOURCE_PORT}")
-    for node in user.nodes:
-        restart_proxy(user, node)
-    user.pods()
+    assert_networks = partial(assert_traffic, user, enforced=enforced)
+    values = f"ports.gossip=7783,ports.http=7784,networkPolicy.image={KUBE_ROUTER}"
+    if enforced:
+        values += ",networkPolicy.enabled=true"
 
     with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         (install,) = STEPS["Install beside the old network"]
-        user.run(install.replace(" --set ", " --set ports.gossip=7783,ports.http=7784 --set ", 1))
+        user.run(install.replace(" --set ", f" --set {values} --set ", 1))
         assert "10-flannel.conflist\n" == shell(second, "ls /etc/cni/net.d")
         assert "" == shell(second, "ss -Htuln 'sport >= 6781 and sport <= 6784'")
-        assert_traffic(user, [OLD], [OLD])
+        assert_networks([OLD], [OLD])
         until(lambda: "kube-proxy-masquerades-pods" in finding_kinds(first))
         follow(user, "Configure kube-proxy", first)
         for node in user.nodes:
@@ -245,37 +245,109 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
 
         follow(user, "Switch a node", second)
         add_pod(user, "switched", second)
-        assert_traffic(user, [OLD], [OLD, NEW])
+        assert_networks([OLD], [OLD, NEW])
         assert_remaining(user, "1 node (node-1) and 2 pods")
         user.run("kubectl delete pod switched")
 
-    reboot(user, second)
-    assert_traffic(user, [OLD], [NEW])
+    reboot(user, second, old, enforced=enforced)
+    assert_networks([OLD], [NEW])
     assert_remaining(user, "1 node (node-1) and 1 pod (")
+    assert "KUBE-ROUTER" not in shell(first, "iptables-save")
 
     follow(user, "Roll back a node", second)
     add_pod(user, "rolled-back", second)
-    assert_traffic(user, [OLD], [OLD, NEW])
+    assert_networks([OLD], [OLD, NEW])
     user.run("kubectl delete pod rolled-back")
-    reboot(user, second)
-    assert_traffic(user, [OLD], [OLD])
+    reboot(user, second, old, enforced=False)
+    assert_networks([OLD], [OLD])
 
     for node, networks in ((first, ([NEW], [OLD])), (second, ([NEW], [NEW]))):
         follow(user, "Switch a node", node)
         user.run(f"kubectl delete pod -l app=pods --field-selector spec.nodeName={node.name}")
         user.run(f"kubectl uncordon {node.name}")
         user.pods()
-        assert_traffic(user, *networks)
+        assert_networks(*networks)
 
     with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         wait, finish = STEPS["Remove the old network"]
         user.run(wait)
-        for node in user.nodes:
-            shell(node, "ip link delete old.1; ip link delete cni0; iptables -w -t nat -F OLD")
+        old.uninstall(user)
         user.run(finish)
         add_pod(user, "last", first)
-        assert_traffic(user, [NEW, NEW], [NEW])
+        assert_networks([NEW, NEW], [NEW])
     assert "00-weaveipam.conflist\n" == shell(first, "ls /etc/cni/net.d")
-    until(lambda: finding_kinds(first) == ["policies-not-enforced"])
+
+
+def add_temporary_rule(user: User) -> None:
+    """Adds the guide's ingress rule for the migration to the policy, with the policy's own ports."""
+    (text,) = re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+    policy = yaml.safe_load(POLICY)
+    rules = policy["spec"]["ingress"]
+    rules += [rule | {"ports": rules[0]["ports"]} for rule in yaml.safe_load(text)]
+    workload.apply(user.cluster, [policy])
+
+
+def assert_only_selected_clients(user: User) -> None:
+    """The policy admits its own namespace and each pod's own node, but no other namespace or node."""
+    first, second = user.nodes
+    assert_traffic(user, [NEW, NEW], [NEW], enforced=True)
+    stranger = workload.idle_pod("stranger", first.name)
+    stranger["metadata"]["namespace"] = "kube-public"
+    workload.apply(user.cluster, [stranger])
+    user.run("kubectl -n kube-public wait --for=condition=Ready pod/stranger --timeout=4m")
+    (pod,) = (pod for pod in observe.pods(user.cluster) if pod.name == "kube-public/stranger")
+    namespace, servers = observe.network_namespace(first, pod), user.pods()
+    service = user.run("kubectl get service pods -o jsonpath={.spec.clusterIP}")
+    for address in (*servers.values(), service):
+        assert probes.fetch(namespace, address, 80, 3) is not None, address
+    assert {} == probes.unreachable(namespace, servers.values(), 10)  # kube-router never filters pings
+    host = user.cluster.network.node(first.number)
+    assert probes.fetch(host, servers[first.name], 80, 10) is None
+    assert probes.fetch(host, servers[second.name], 80, 3) is not None
+    user.run("kubectl -n kube-public delete pod stranger")
+
+
+@pytest.mark.slow
+def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
+    """Old and new pods reach each other at every step of a migration from an imitation of Flannel."""
+    old = ImitatedFlannel()
+    prepare(user, old)
+    migrate(user, old, enforced=False)
+    until(lambda: finding_kinds(user.nodes[0]) == ["policies-not-enforced"])
     user.run("kubectl delete networkpolicy pods")
+    user.repeat(f"{WEAVEIPAM} check --all")
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("products")
+def test_policy_is_enforced_after_migration_from_flannel(user: User) -> None:
+    """After a migration from the real Flannel, kube-router enforces the policy, also after a reboot."""
+    old, (first, second) = Flannel(), user.nodes
+    load_image(user, KUBE_ROUTER, kube_router_binaries())
+    prepare(user, old)
+    migrate(user, old, enforced=False)
+    until(lambda: finding_kinds(first) == ["policies-not-enforced"])
+    with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
+        follow(user, "NetworkPolicy", first)
+        assert_only_selected_clients(user)
+    reboot(user, second, old, enforced=True)
+    assert "flannel" not in shell(second, "ip link; iptables-save")
+    assert_only_selected_clients(user)
+    user.repeat(f"{WEAVEIPAM} check --all")
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("products")
+def test_policy_is_enforced_on_switched_nodes_during_migration(user: User) -> None:
+    """With the guide's steps for Canal, kube-router protects switched pods and cuts no allowed traffic."""
+    old = Flannel()
+    load_image(user, KUBE_ROUTER, kube_router_binaries())
+    prepare(user, old)
+    add_temporary_rule(user)
+    migrate(user, old, enforced=True)
+    user.run(f"kubectl apply -f - <<'END'\n{POLICY}END")
+    first, second = user.nodes
+    host, server = user.cluster.network.node(first.number), user.pods()[second.name]
+    until(lambda: probes.fetch(host, server, 80, 3))  # the temporary rule admitted every node
+    assert_only_selected_clients(user)
     user.repeat(f"{WEAVEIPAM} check --all")

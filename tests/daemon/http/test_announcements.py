@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -9,9 +10,12 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
+from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.node_profile import NodeProfile
+from weaveipam.daemon.events import RecentEvents
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, routes
 from weaveipam.daemon.http.application import convert_errors
+from weaveipam.daemon.http.events import EVENTS
 
 PATH = "/v1/announcements"
 
@@ -20,6 +24,7 @@ PATH = "/v1/announcements"
 async def asker() -> AsyncIterator[Any]:
     """A client of the route."""
     api = web.Application(middlewares=[convert_errors])
+    api[EVENTS] = RecentEvents()
     api.add_routes(routes())
     async with TestClient(TestServer(api)) as made:
         yield made
@@ -33,6 +38,19 @@ async def test_there_are_no_services(asker: Any, links: str) -> None:
 
     assert ([], True, True) == (first["addresses"], first["known"], "--kubernetes" in first["why"])
     assert first == second
+
+
+async def test_a_long_poll_ends_with_the_daemon(asker: Any) -> None:
+    """`weaveipam routes` always has a poll in progress, for which a stopping daemon would otherwise wait."""
+    query = {"after": (await (await asker.get(PATH)).json())["version"], "wait": "60"}
+    waiting = asyncio.ensure_future(asker.get(PATH, params=query))
+    await asker.get(PATH, params=query | {"wait": "0.01"})
+    assert not waiting.done()
+
+    asker.app[EVENTS].add(Report.info("stopping"))
+    asker.app[EVENTS].ended = True
+
+    assert (await (await waiting).json())["type"] == "not-ready"
 
 
 async def test_wrong_links(asker: Any) -> None:

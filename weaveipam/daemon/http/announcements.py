@@ -18,9 +18,13 @@ from typing import TypeAlias
 from aiohttp import web
 
 from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_document
+from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.daemon.events import RecentEvents
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
+from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
+from weaveipam.daemon.http.replies import reply
 from weaveipam.errors import RequestError
 
 PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float, str | None], Awaitable[bytes]]
@@ -66,9 +70,24 @@ def routes() -> list[web.RouteDef]:
 
 
 async def _get_announcements(request: web.Request, query: Fields) -> web.Response:
+    """Long-polls the announcements. The poll ends when the daemon stops, so that it cannot delay the exit."""
     wait_s, links = query["wait"], query["links"]
     report = None if links is None else NodeProfile(links)
-    return await _reply(request, report, query["after"], wait_s, query["since"])
+    loop = asyncio.get_running_loop()
+    polling = loop.create_task(_reply(request, report, query["after"], wait_s, query["since"]))
+    stopping = loop.create_task(_refuse_when_stopping(request.app[EVENTS]))
+    try:
+        await asyncio.wait((polling, stopping), return_when=asyncio.FIRST_COMPLETED)
+        return polling.result() if polling.done() else stopping.result()
+    finally:
+        polling.cancel()
+        stopping.cancel()
+
+
+async def _refuse_when_stopping(recent: RecentEvents) -> web.Response:
+    while not recent.ended:
+        await recent.wait_for_event()
+    return await reply(Refusal(Reason.NOT_READY, "the daemon is stopping"))
 
 
 async def _report_profile(parser: _ReportParser, request: web.Request, query: Fields) -> web.Response:

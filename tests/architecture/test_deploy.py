@@ -29,7 +29,7 @@ UNIT = DEPLOY / "systemd" / "weaveipam.service"
 PROGRAM = "/opt/weaveipam/bin/weaveipam"
 CONFIG = "/etc/weaveipam/config.toml"
 RUNTIMES = (
-    *("containerd", "crio", "docker", "cri-docker", "podman-restart", "kubelet"),
+    *("containerd", "crio", "docker", "cri-docker", "podman-restart", "nomad", "kubelet"),
     *("k3s", "k3s-agent", "rke2-server", "rke2-agent"),
 )
 """The services that start containers, as their packages name them."""

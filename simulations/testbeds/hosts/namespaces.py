@@ -41,7 +41,9 @@ from simulations.testbeds.hosts.place import GOSSIP_PORT, Place, within
 HOST_BRIDGE = "cni0"
 """The name of the bridge on every host. The `bridge` plugin's configuration must use this name."""
 
-_SWITCH = "switch0"
+SWITCH = "switch0"
+"""The bridge in the namespace `Lab.switch`."""
+
 UPLINK = "uplink0"
 """A host's interface that is connected to the switch."""
 
@@ -209,12 +211,12 @@ class Lab(Closable):
 
     def _build_switch(self) -> None:
         with IPRoute() as route:
-            route.link("add", ifname=_SWITCH, kind="bridge")
-            route.link("set", index=_index(route, _SWITCH), state="up")
+            route.link("add", ifname=SWITCH, kind="bridge")
+            route.link("set", index=_index(route, SWITCH), state="up")
 
     def _plug(self, name: str) -> None:
         with IPRoute() as route:
-            port, switch = _index(route, port_of(name)), _index(route, _SWITCH)
+            port, switch = _index(route, port_of(name)), _index(route, SWITCH)
             route.link("set", index=port, master=switch, state="up")
 
     def _build_host(self, address: IPv4Interface) -> None:

@@ -31,6 +31,10 @@ export KUBEBUILDER_ASSETS ?= $(CURDIR)/$(KUBERNETES)/bin
 NETBOX_VERSION := 4.7.3
 NETBOX := .cache/netbox-$(NETBOX_VERSION)
 export NETBOX_PREFIX ?= $(CURDIR)/$(NETBOX)
+# What `make nomad` installs, and where. The tests prefer it to a Nomad on PATH.
+NOMAD_VERSION := 1.11.3
+NOMAD := .cache/nomad-$(NOMAD_VERSION)
+export PATH := $(CURDIR)/$(NOMAD)/bin:$(PATH)
 
 SHELL := /bin/sh
 .SHELLFLAGS := -eu -c
@@ -43,7 +47,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: netbox sim-nightly wheel image release docs generate lock clean
+.PHONY: netbox nomad sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
 	@echo "make TARGET [ARGS=...]"
@@ -93,6 +97,8 @@ netbox: $(NETBOX)/installed $(VENV)/installed ## install NetBox for its nightly 
 	@echo "Starting NetBox. The first start migrates its database, which takes about ten minutes."
 	exec $(BIN)/python -m simulations.testbeds.netbox.real
 
+nomad: $(NOMAD)/installed ## install Nomad for its nightly test
+
 image: $(VENV)/installed ## build deploy/Dockerfile into .cache for the image tests (takes minutes)
 	@exec $(BIN)/python -m simulations.testbeds.kubernetes.dockerfile $(ARGS)
 
@@ -128,6 +134,7 @@ sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly te
 	    tests)
 	      $(MAKE) image ARGS=--if-possible
 	      $(MAKE) netbox || true
+	      $(MAKE) nomad || true
 	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly ;;
 	    fresh) $(MAKE) test-fresh ;;
 	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
@@ -330,4 +337,14 @@ $(NETBOX)/installed:
 	micromamba create --quiet --yes --prefix "$(CURDIR)/$(NETBOX)" --override-channels --channel conda-forge \
 	  python=3.12 pip
 	CFLAGS=-O0 $(NETBOX)/bin/python -m pip install --quiet netbox==$(NETBOX_VERSION)
+	touch $@
+
+# --- Nomad for tests ---------------------------------------------------------------------------
+
+$(NOMAD)/installed:
+	@$(need_micromamba)
+	echo "Installing Nomad $(NOMAD_VERSION) from conda-forge into $(NOMAD): 160 MB on disk"
+	rm -rf $(NOMAD)
+	micromamba create --quiet --yes --prefix "$(CURDIR)/$(NOMAD)" --override-channels --channel conda-forge \
+	  nomad=$(NOMAD_VERSION)
 	touch $@

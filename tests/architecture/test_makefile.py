@@ -65,6 +65,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "coverage",
         "kubernetes",
         "netbox",
+        "nomad",
         "image",
         "check",
         "bench",

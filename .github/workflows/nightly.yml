@@ -19,4 +19,7 @@ jobs:
         part: [seeds, tests, fresh, defects, coverage]
     uses: ./.github/workflows/privileged.yml
     with:
-      command: .ci/run setup && make sim-nightly PARTS=${{ matrix.part }}
+      # The extra packages are for the tests with NetBox.
+      command: >-
+        .ci/run setup && apt-get install --yes --no-install-recommends libpq-dev postgresql redis-server &&
+        make sim-nightly PARTS=${{ matrix.part }}

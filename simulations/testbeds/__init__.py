@@ -2,6 +2,5 @@
 Environments for tests and benchmarks: real daemons, API servers, Kubernetes nodes and Docker.
 
 `hosts` runs a cluster of daemons on one machine, and `kubernetes` runs complete Kubernetes nodes.
-`systemd` boots hosts with a real init system.
-`netbox` is a fake NetBox server.
+`systemd` boots hosts with a real init system, and `netbox` runs a real or a fake NetBox.
 """

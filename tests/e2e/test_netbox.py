@@ -214,7 +214,12 @@ def test_a_competing_client_gets_no_address_of_the_pool(site: Site) -> None:
 
     def compete() -> None:
         while not is_done.wait(0.5):
-            theirs.append(host(site.real.ask("POST", f"{PREFIXES}/{parent}/available-ips/", {})))
+            try:
+                theirs.append(host(site.real.ask("POST", f"{PREFIXES}/{parent}/available-ips/", {})))
+            except RuntimeError as error:
+                # NetBox may choose an address just before our range covers it, and then rejects that address.
+                if "inside range" not in str(error):
+                    raise
 
     with ThreadPoolExecutor() as threads:
         competitor = threads.submit(compete)

@@ -487,6 +487,19 @@ async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
     assert [] == [*sandboxes.findings(stuck, {"a"}, NAMESPACE)]
 
 
+async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
+    """A finding ends with the error, although Multus appends its own configuration to the message."""
+    await site.set_arguments("--no-pod-network")
+    error = 'plugin type="macvlan" failed (add): failed to find plugin "weaveipam"'
+    message = (
+        f"{SETUP}CmdAdd (shim): CNI request failed with status 400: 'ERRORED: {error}\n"
+        """': StdinData: {"name":"multus-cni-network","type":"multus-shim"}"""
+    )
+    await wait_for_sandbox(site, "new", ("FailedCreatePodSandBox", message))
+    (found,) = sandboxes.findings(await stuck_pods(site, "new"), (), NAMESPACE)
+    assert found.cause.endswith(error)
+
+
 async def test_an_add_on_ignores_other_networks(site: Site) -> None:
     """Beside another pod network, only the errors that mention weaveipam are reported."""
     await site.set_arguments("--no-pod-network")

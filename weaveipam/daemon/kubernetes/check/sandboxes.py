@@ -36,6 +36,8 @@ _ANY_NETWORK = re.compile(r"\b(network|plugin|cni)\b", re.IGNORECASE)
 _OUR_NETWORK = re.compile("weaveipam")
 _PREAMBLE = re.compile(r'^.*?\bsandbox "[0-9a-f]+": ')
 """The start of containerd's message, which differs in each attempt."""
+_SHIM_CONFIG = re.compile(r"\s*': StdinData: .*")
+"""The end of the thick Multus plugin's message, which is long enough to displace the error from a finding."""
 _NO_PLUGIN = re.compile(
     r"failed to find plugin|cni plugin not initialized|no CNI configuration", re.IGNORECASE
 )
@@ -109,7 +111,7 @@ def _lasting_failure(events: Sequence[_Event], failing_s: float) -> str:
     failures = [event for event in events if event.reason in _FAILURES and event.last_at > progress_at]
     if not failures or seconds_since(max(progress_at, min(it.first_at for it in failures))) < failing_s:
         return ""
-    return _PREAMBLE.sub("", max(failures).message)
+    return _SHIM_CONFIG.sub("", _PREAMBLE.sub("", max(failures).message))
 
 
 def findings(

@@ -15,8 +15,8 @@ import pytest
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
-from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import Node
+from support.add_on import NAD_CRD, configure_pod_network, nad, shell
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections
 from support.management import until
@@ -32,36 +32,11 @@ pytestmark = [
     pytest.mark.usefixtures("kubernetes_machine"),
 ]
 
-NODE_NUMBERS = (1, 2, 3)
 SERVICE_ADDRESS = "192.0.2.200"
 FIRST, LAST = "198.51.100.30", "198.51.100.70"
-MACVLAN = {
-    "cniVersion": "1.0.0",
-    "name": "storage",
-    "type": "macvlan",
-    "master": "eth0",
-    "ipam": {"type": "weaveipam", "range": "198.51.100.0/24", "range_start": FIRST, "range_end": LAST},
-}
-NAD_CRD = """
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: network-attachment-definitions.k8s.cni.cncf.io}
-spec:
-  group: k8s.cni.cncf.io
-  scope: Namespaced
-  names: {plural: network-attachment-definitions, kind: NetworkAttachmentDefinition}
-  versions:
-    - name: v1
-      served: true
-      storage: true
-      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
-"""
-NAD = {
-    "apiVersion": "k8s.cni.cncf.io/v1",
-    "kind": "NetworkAttachmentDefinition",
-    "metadata": {"name": "storage", "namespace": "default"},
-    "spec": {"config": json.dumps(MACVLAN)},
-}
+NAD = nad(
+    "storage", {"type": "weaveipam", "range": "198.51.100.0/24", "range_start": FIRST, "range_end": LAST}
+)
 POLICY = {
     "apiVersion": "networking.k8s.io/v1",
     "kind": "NetworkPolicy",
@@ -85,23 +60,9 @@ def user(tmp_path: Path) -> Iterator[User]:
         cluster.stop()
 
 
-def shell(node: Node, script: str, stdin: str | None = None) -> str:
-    """The output of a script on a node, which must succeed."""
-    done = node.run(["sh", "-euc", script], text=stdin, timeout_s=60)
-    assert 0 == done.returncode, done.stdout + done.stderr
-    return done.stdout
-
-
 def start_pod_network(user: User, node: Node) -> None:
     """Configures the other pod network on a node, and starts a web server pod named after the node."""
-    ipam = {"type": "host-local", "subnet": f"10.244.{node.number}.0/24"}
-    bridge = {"type": "bridge", "isDefaultGateway": True, "ipMasq": True, "ipam": ipam}
-    conflist = {"cniVersion": "1.0.0", "name": "other", "plugins": [bridge]}
-    # A conflist of ours would sort before this name, and so replace the pod network.
-    shell(node, "cat > /etc/cni/net.d/20-other.conflist", json.dumps(conflist))
-    for other in set(NODE_NUMBERS) - {node.number}:
-        shell(node, f"ip route add 10.244.{other}.0/24 via {node_address(other)}")
-    user.run(f"kubectl wait --for=condition=Ready node/{node.name} --timeout=4m")
+    configure_pod_network(user, node)
     pod = workload.idle_pod(node.name, node.name)
     pod["metadata"]["labels"] = {"app": "web"}
     pod["spec"]["containers"][0]["command"] = ["sh", "-c", "echo hello > index.html; exec httpd -f"]
@@ -148,8 +109,7 @@ def wait_for_service(user: User) -> None:
 
 def install(user: User) -> None:
     """Installs weaveipam without any pool, and then adds a Service and a secondary network."""
-    user.run(f"kubectl create -f - <<< '{NAD_CRD}'")
-    workload.apply(user.cluster, [POLICY])
+    workload.apply(user.cluster, [NAD_CRD, POLICY])
     (commands,) = sections()["Install beside another pod network"]
     user.run(commands.replace(" --set ", " --set controller.grace=5s --set ", 1))
     assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
@@ -228,7 +188,7 @@ def test_each_feature_works_alone(user: User) -> None:
     nodes = user.nodes
     for node in nodes:
         start_pod_network(user, node)
-    user.run(f"kubectl create -f - <<< '{NAD_CRD}'")
+    workload.apply(user.cluster, [NAD_CRD])
     (commands,) = sections()["Install beside another pod network"]
     pool = f"services.pools[0].name=lan,services.pools[0].ranges[0]={SERVICE_ADDRESS}"
     user.run(commands.replace("secondaryNetworks.enabled=true", pool))

@@ -1,4 +1,4 @@
-"""Writes container image archives in the OCI image layout, for `ctr images import`."""
+"""Writes container image archives in the OCI image layout, for `ctr images import` and skopeo."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 from simulations.testbeds.kubernetes import layers
 
 _OCI = "application/vnd.oci.image"
+_NAME_ANNOTATIONS = ("io.containerd.image.name", "org.opencontainers.image.ref.name")
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -51,7 +52,7 @@ def write(
     }
     text = json.dumps(manifest).encode()
     descriptor = _descriptor(text, "manifest.v1+json")
-    descriptors = [{**descriptor, "annotations": {"io.containerd.image.name": name}} for name in names]
+    descriptors = [{**descriptor, "annotations": dict.fromkeys(_NAME_ANNOTATIONS, name)} for name in names]
     with tarfile.open(archive, "w") as image:
         layers.add_text(image, "oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
         for path, digest in digests.items():

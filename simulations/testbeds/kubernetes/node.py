@@ -84,7 +84,7 @@ class Node:
         # containerd looks for its shim on PATH, where the machine may have one from a different release.
         path = f"PATH={self._programs}{os.pathsep}{os.environ.get('PATH', os.defpath)}"
         config = f"--config={self.directory / nodefiles.CONTAINERD}"
-        self._launch(CONTAINERD, program("env"), path, CONTAINERD, config)
+        self.launch(CONTAINERD, program("env"), path, CONTAINERD, config)
         probe = [str(self._programs / "ctr"), "version"]
         self._wait(lambda: self.run(probe).returncode == 0, "containerd.log")
 
@@ -101,18 +101,18 @@ class Node:
             database.unlink()
             shutil.copy2(source / database.relative_to(target), database)
 
-    def start_kubelet(self) -> None:
+    def start_kubelet(self, runtime_socket: str = "/run/containerd/containerd.sock") -> None:
         """Starts the kubelet, without waiting for it to register the node."""
         user = self.name
         if not self._layout.kubeconfig(user).exists():
             Authority(self._layout).create_user(user, f"/O=system:nodes/CN=system:node:{user}")
         ipv6_suffix = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
-        self._launch(
+        self.launch(
             KUBELET,
             str(self._programs / KUBELET),
             f"--config={self.directory / nodefiles.KUBELET}",
             f"--kubeconfig={self._layout.kubeconfig(user)}",
-            "--container-runtime-endpoint=unix:///run/containerd/containerd.sock",
+            f"--container-runtime-endpoint=unix://{runtime_socket}",
             f"--hostname-override={self.name}",
             f"--node-ip={self.address}{ipv6_suffix}",
             "--v=2",
@@ -120,7 +120,7 @@ class Node:
 
     def start_proxy(self, cluster_cidr: str = "") -> None:
         """Starts kube-proxy, optionally with a `clusterCIDR`, without waiting for it to become ready."""
-        self._launch(
+        self.launch(
             PROXY,
             str(self._programs / PROXY),
             f"--kubeconfig={self._layout.kubeconfig('proxy')}",
@@ -130,8 +130,16 @@ class Node:
             "--conntrack-max-per-core=0",  # do not change the conntrack limit, which is machine-wide
         )
 
+    def launch(self, name: str, *command: str) -> None:
+        """Starts a process on the node. `name` identifies it for `kill`, and is the name of its log."""
+        init = self._records.pid(_INIT)
+        if init is None:
+            raise CannotStartError(f"{self.name} has no power")
+        log = self.logs / f"{name}.log"
+        self._records.add(name, in_node(init, lambda: spawn([*command], log)))
+
     def kill(self, name: str) -> None:
-        """Kills `CONTAINERD`, `KUBELET` or `PROXY` on this node with SIGKILL."""
+        """Kills a process on this node with SIGKILL, such as `CONTAINERD`, `KUBELET` or `PROXY`."""
         self._records.end([name], signal.SIGKILL)
 
     def halt(self) -> None:
@@ -179,13 +187,6 @@ class Node:
         if pid is None:
             raise CannotStartError(f"{self.name} has no power")
         return in_node(pid, job)
-
-    def _launch(self, name: str, *command: str) -> None:
-        init = self._records.pid(_INIT)
-        if init is None:
-            raise CannotStartError(f"{self.name} has no power")
-        log = self.logs / f"{name}.log"
-        self._records.add(name, in_node(init, lambda: spawn([*command], log)))
 
     def _wait(self, condition: Callable[[], bool], log: str) -> None:
         deadline = time.monotonic() + _BOOT_TIMEOUT_S

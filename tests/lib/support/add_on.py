@@ -92,11 +92,14 @@ def nad(name: str, ipam: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def install_multus(user: User) -> None:
+def install_multus(user: User, *, is_privileged: bool = True) -> None:
     """Installs the thick plugin, whose daemon calls the other plugins from its pod, through a chroot."""
     workload.apply(user.cluster, [NAD_CRD])
     mounts = {path: path for path in ("/etc/cni/net.d", "/var/run/netns", "/var/lib/cni/multus")}
     pod = _agent_pod(_MULTUS, mounts | {"/node": "/"})
+    if not is_privileged:
+        capabilities = ["DAC_OVERRIDE", "NET_ADMIN", "SYS_ADMIN", "SYS_CHROOT"]
+        pod["containers"][0]["securityContext"] = {"capabilities": {"add": capabilities}}
     _start_agent(user, "multus", pod | {"hostPID": True}, MULTUS_BINARIES)
     wait_for_multus(user)
 

@@ -10,7 +10,7 @@ from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import Node
-from support.kubernetes_page import User
+from support.kubernetes_page import User, shell
 from support.supplied import supplied
 
 MULTUS_BINARIES = ("multus-daemon", "multus-shim")
@@ -41,13 +41,6 @@ cp -f /supplied/whereabouts /opt/cni/bin
 exec /supplied/ip-control-loop
 """
 """Like the real installer, this overwrites the existing binary in place, and uses the pod's own token."""
-
-
-def shell(node: Node, script: str, stdin: str | None = None) -> str:
-    """The output of a script on a node, which must succeed."""
-    done = node.run(["sh", "-euc", script], text=stdin, timeout_s=60)
-    assert 0 == done.returncode, done.stdout + done.stderr
-    return done.stdout
 
 
 def configure_pod_network(user: User, node: Node) -> None:

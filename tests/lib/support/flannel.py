@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 
 from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import Node
-from support.kubernetes_page import User
+from support.kubernetes_page import User, shell
 from support.product_images import FLANNEL, flannel_binaries, load_image
 
 OLD = "10.244."
@@ -75,13 +75,6 @@ spec:
         - {{name: conflists, hostPath: {{path: /etc/cni/net.d}}}}
         - {{name: subnet, hostPath: {{path: /run/flannel, type: DirectoryOrCreate}}}}
 """
-
-
-def shell(node: Node, script: str, stdin: str | None = None) -> str:
-    """The output of a script on a node, which must succeed."""
-    done = node.run(["sh", "-euc", script], text=stdin, timeout_s=60)
-    assert 0 == done.returncode, done.stdout + done.stderr
-    return done.stdout
 
 
 class OldNetwork(ABC):

@@ -65,6 +65,13 @@ def sections(*pages: Path) -> dict[str, list[str]]:
     return found
 
 
+def shell(node: Node, script: str, stdin: str | None = None) -> str:
+    """The output of a script on a node, which must succeed."""
+    done = node.run(["sh", "-euc", script], text=stdin, timeout_s=60)
+    assert 0 == done.returncode, done.stdout + done.stderr
+    return done.stdout
+
+
 class Shell:
     """Runs commands in a checkout."""
 

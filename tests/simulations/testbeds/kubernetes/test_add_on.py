@@ -16,9 +16,9 @@ import pytest
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import Node
-from support.add_on import NAD_CRD, configure_pod_network, nad, shell
+from support.add_on import NAD_CRD, configure_pod_network, nad
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections
+from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell
 from support.management import until
 from weaveipam import __version__
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED

@@ -15,9 +15,9 @@ from simulations.testbeds.kubernetes.base_image import BUSYBOX, PAUSE
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import KUBELET, Node
 from simulations.testbeds.kubernetes.programs import BASE_IMAGES, find
-from support.add_on import MULTUS_BINARIES, install_multus, shell
+from support.add_on import MULTUS_BINARIES, install_multus
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import DEFAULT, User, cluster_is_closed, pods_reach_each_other, sections
+from support.kubernetes_page import DEFAULT, User, cluster_is_closed, pods_reach_each_other, sections, shell
 from support.management import until
 from support.supplied import supplied
 from weaveipam import __version__

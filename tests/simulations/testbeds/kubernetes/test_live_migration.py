@@ -22,8 +22,8 @@ from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import PROXY, Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.chart import ROOT, needs_helm
-from support.flannel import OLD, OLD_RANGE, Flannel, ImitatedFlannel, OldNetwork, shell
-from support.kubernetes_page import PATIENCE_S, PODS, WEAVEIPAM, User, sections
+from support.flannel import OLD, OLD_RANGE, Flannel, ImitatedFlannel, OldNetwork
+from support.kubernetes_page import PATIENCE_S, PODS, WEAVEIPAM, User, sections, shell
 from support.management import until
 from support.product_images import KUBE_ROUTER, flannel_binaries, kube_router_binaries, load_image
 from weaveipam import __version__

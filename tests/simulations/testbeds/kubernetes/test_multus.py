@@ -18,9 +18,9 @@ import pytest
 from simulations.testbeds.kubernetes import observe, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from support import add_on
-from support.add_on import nad, shell
+from support.add_on import nad
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import User, sections
+from support.kubernetes_page import User, sections, shell
 from support.management import until
 from support.supplied import supplied
 from weaveipam import __version__

@@ -208,4 +208,5 @@ def test_each_feature_works_alone(user: User) -> None:
     user.repeat(f"kubectl get weavepools | grep {FIRST}")
     _, second = (attach(user, node) for node in nodes)
     user.run(f"kubectl exec node-1 -- ping -c1 -W5 {second}")
+    user.run("kubectl delete service web")  # or `check` reports that no node announces it
     user.repeat(f"{WEAVEIPAM} check --network")

@@ -262,7 +262,7 @@ def _full_pools(
         cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
         remedy = (
             "Add a range to the pool's definition in your Helm values, configuration file or WeavePool, or "
-            f"see `weaveipam pool change {name} --help`."
+            f"see `weaveipam pool change {name} --help`. For a Multus network, widen the range in its NAD."
         )
         if pool["unreachable"]:
             remedy = "Bring those members back (see no-answer), or add a range to the pool."

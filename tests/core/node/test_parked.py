@@ -172,17 +172,22 @@ def test_a_name_that_two_removals_keep_is_listed_once() -> None:
     assert [kept.addresses for kept in config(it).kept] == [had.addresses]
 
 
-def test_a_daemon_that_ignores_marks_is_not_admitted() -> None:
-    """A daemon of 0.3.0 is not admitted, because it would transfer addresses to a marked member."""
+def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -> None:
+    """
+    All absence marks end before a daemon of an earlier release is admitted.
+
+    That daemon would transfer addresses to a marked member, so removals wait for all members again.
+    """
     it = parked()
-    marked = config(it).absent
     it.outdated.add("old")
     join(it, "old")
     it.run(MARKED_S)
+    it.allocate("old", "pod")
+    join(it, "x")
+    remove(it, "x")
 
-    assert marked
-    assert config(it).absent == marked
-    assert "old" not in {peer.name for peer in it.running("a")._decisions.acceptor.state.roster}
+    assert config(it).absent is None
+    assert [peer.name for peer in config(it).closed] == ["x"]
 
 
 def test_no_member_is_marked_while_an_earlier_release_runs() -> None:

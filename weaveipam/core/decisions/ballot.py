@@ -75,6 +75,12 @@ class DecisionRequest:
     """Electors that have been unreachable for a while. They are replaced unless they promise."""
     marks: frozenset[Peer] = frozenset()
     """Members to mark as absent, unless they promise."""
+    ends_absences: bool = False
+    """
+    Whether to stop marking members as absent, because a daemon that may run 0.3.0 requests admission.
+
+    COMPAT(0.5.0, running): that release omits `knows_absences` after a split, so it cannot be rejected.
+    """
     name_space: tuple[RingRanges, ...] = ()
     """All name addresses: the hidden addresses that represent sticky names and cluster-wide keys."""
     may_have_records: bool = False
@@ -530,7 +536,7 @@ class Proposal:
     def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
         """Returns the absence marks after this decision, or None if a member's release lacks such marks."""
         config, silent = self.state.config, self.participants - self.promised
-        if self.ignores_absences:
+        if self.ignores_absences or self.request.ends_absences:
             return None
         candidacies = (self.candidacies[member] for member in silent.intersection(self.candidacies))
         if config.absent is None and not all(candidacy.obeys_absences for candidacy in candidacies):

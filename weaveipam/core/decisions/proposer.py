@@ -203,6 +203,13 @@ class Proposer:
         self.request, self._is_housekeeping = DecisionRequest(retired=retired), False
         return self._start_ballot(now)
 
+    def end_absences(self, now: float) -> list[Step]:
+        """Proposes to stop marking members as absent, so that a 0.3.0 daemon can be admitted."""
+        if self.busy:
+            return []  # the daemon will repeat its admission request
+        self.request, self._is_housekeeping = DecisionRequest(ends_absences=True), True
+        return self._start_ballot(now)
+
     def take_names(self, owners: frozenset[Peer], wanted_names: tuple[Place, ...], now: float) -> list[Step]:
         """Proposes to take the unused name addresses of `owners`, unless a ballot is making progress."""
         if self.proposal is not None and (self.proposal.command is not None or self._grace_until < math.inf):
@@ -419,7 +426,7 @@ class Proposer:
         if not state.config.closed or state.withholds:
             return False
         request = proposal.request
-        changes_marks = request.marks or state.me in state.config.absent_since
+        changes_marks = request.marks or request.ends_absences or state.me in state.config.absent_since
         is_needed = (
             request.changes_pools
             or request.overdue_electors

@@ -50,7 +50,7 @@ class AdmissionRequest:
     """
     knows_absences: bool = False
     """
-    Whether the new daemon's configuration has `absent`. If only the elector's has it, it is not admitted.
+    Whether the new daemon's configuration has `absent`. If not, a decision must first clear all absences.
 
     This field has no `Since`, because the first packet to an elector is written in the previous wire version.
     """

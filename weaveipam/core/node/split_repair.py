@@ -79,11 +79,8 @@ class SplitRepair:
             self._admitted_by = None
             return []
         members = (as_identity(peer, self._membership) for peer in sorted(state.electors - self._admitted_by))
-        return [
-            SendMessage(member.endpoint, AdmissionRequest(state.config.number))
-            for member in members
-            if member
-        ]
+        request = AdmissionRequest(state.config.number, knows_absences=state.config.absent is not None)
+        return [SendMessage(member.endpoint, request) for member in members if member]
 
     def _propose_pool(self, now: float) -> list[Step]:
         proposer, readiness = self._decisions.proposer, self._local.readiness

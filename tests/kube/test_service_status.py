@@ -1,5 +1,7 @@
 """How nodes announce the addresses of a Service."""
 
+import json
+
 import pytest
 
 from weaveipam.kube.client import Object
@@ -11,6 +13,7 @@ from weaveipam.kube.service_status import (
     Announced,
     announced_by,
     is_announced,
+    recorded,
     text_of,
 )
 
@@ -71,3 +74,13 @@ def test_an_address_of_an_earlier_controller() -> None:
 def test_damaged_annotation(text: str) -> None:
     """A damaged annotation causes no address to be announced."""
     assert [] == announced_by(service(text))
+
+
+def test_layer2_is_stored_as_local() -> None:
+    """Each address keeps its own mode, and its first entry, which 0.6.0 uses, says `local` for `layer2`."""
+    others = [Announced("fd00::5", "local"), Announced("fd00::6", "remote")]
+    entries = [OWN._replace(mode="layer2"), *others]
+    text = text_of(entries)
+
+    assert entries == recorded(service("", {RECORD: text}))
+    assert [OWN, *others] == [Announced(**entry) for entry in json.loads(text)][:3]

@@ -8,7 +8,7 @@ owner, who can change or remove them at any time.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from weaveipam.kube.client import Kind, Object
@@ -38,7 +38,7 @@ RESERVED_BY_LINK = "reserved by the subnet"
 _UNPROXIED = ("service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless")
 """The labels that make kube-proxy ignore a Service."""
 
-Mode: TypeAlias = Literal["local", "remote", "auto", "none"]
+Mode: TypeAlias = Literal["layer2", "local", "remote", "auto", "none"]
 
 
 class Announcers(NamedTuple):
@@ -60,7 +60,8 @@ class Announced(NamedTuple):
     """
     The announcement mode.
 
-    - `local`: one node responds to ARP and NDP for the address.
+    - `layer2`: one node responds to ARP and NDP for the address, which is on no interface.
+    - `local`: one node adds the address to an interface, and therefore responds to ARP and NDP for it.
     - `remote`: all nodes have the address, so that a BGP daemon can export it.
     - `auto`: `local` if the address is in one of the node's subnets, and otherwise `remote`.
     - `none`: no node has the address. Daemons treat unknown modes in the same way.
@@ -90,8 +91,34 @@ def kube_proxy_skip_label(service: Object) -> str:
 
 
 def text_of(addresses: Sequence[Announced]) -> str:
-    """Encodes addresses as the message of the `RECORD` condition."""
-    return json.dumps([address._asdict() for address in addresses], separators=(",", ":"))
+    """
+    Encodes addresses as the message of the `RECORD` condition.
+
+    COMPAT(0.6.0, stored): that release rejects unknown keys, does not announce unknown modes, and uses the
+    first entry for each address. A `layer2` address therefore has a `local` entry, and a second entry with
+    its real mode. That release's controller rewrites the whole message, so no second entry becomes stale.
+    """
+    entries = [entry._asdict() for entry in without_layer2(addresses)]
+    entries += [{"address": address, "mode": "layer2"} for address in layer2_addresses(addresses)]
+    return json.dumps(entries, separators=(",", ":"))
+
+
+def layer2_addresses(entries: Iterable[Announced]) -> list[str]:
+    """Returns the addresses of the entries in `layer2` mode."""
+    return [entry.address for entry in entries if entry.mode == "layer2"]
+
+
+def without_layer2(entries: Iterable[Announced]) -> list[Announced]:
+    """Returns the entries as they are stored, with `local` in place of `layer2`."""
+    return [entry._replace(mode="local") if entry.mode == "layer2" else entry for entry in entries]
+
+
+def with_layer2(entries: Iterable[Announced], addresses: Container[str]) -> list[Announced]:
+    """Reverses `without_layer2`, given the `layer2_addresses` of the original entries."""
+    return [
+        entry._replace(mode="layer2") if entry.mode == "local" and entry.address in addresses else entry
+        for entry in entries
+    ]
 
 
 def recorded(service: Object) -> list[Announced]:
@@ -143,9 +170,10 @@ def announcers_from(entries: Any) -> tuple[Announcers, ...]:
 
 def _decode_entries(text: str) -> list[Announced]:
     try:
-        return [Announced(**entry) for entry in json.loads(text)]
+        entries = [Announced(**entry) for entry in json.loads(text)]
     except (ValueError, TypeError, RecursionError):
         return []  # the controller will rewrite the condition
+    return with_layer2((entry for entry in entries if entry.mode != "layer2"), layer2_addresses(entries))
 
 
 _NO_FREE_ADDRESS = " has no free "

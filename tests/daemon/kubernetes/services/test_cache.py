@@ -242,3 +242,14 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     for text in ("", "{}", "[[7], {}]", "[[], []]"):
         file.write_text(text)
         assert read_snapshot(file) is None
+
+
+def test_snapshot_stores_layer2_as_local(tmp_path: Path) -> None:
+    """A snapshot keeps the mode `layer2`, but the elements that 0.6.0 reads and writes say `local`."""
+    file, other = tmp_path / "snapshot", Announced("fd00::5", "local")
+    service = AnnouncedService("a/b", [GOOD._replace(mode="layer2"), other], is_local=True, endpoints=["a"])
+
+    write_snapshot(file, Snapshot([service], []))
+    assert Snapshot([service], []) == read_snapshot(file)
+    file.write_text(json.dumps(json.loads(file.read_text())[:5]))
+    assert Snapshot([service._replace(addresses=[GOOD, other])], []) == read_snapshot(file)

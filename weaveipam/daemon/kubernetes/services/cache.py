@@ -47,7 +47,10 @@ from weaveipam.kube.service_status import (
     announcers_in,
     is_announced,
     kube_proxy_skip_label,
+    layer2_addresses,
     ports_of,
+    with_layer2,
+    without_layer2,
 )
 from weaveipam.kube.watch import MAX_BACKOFF_S, Changes, follow
 from weaveipam.system import files
@@ -300,7 +303,7 @@ def _normalize(announced: Announced) -> Announced | None:
         return None
     length: Any = announced.length
     fits = length is None or (isinstance(length, int) and LENGTH_MIN <= length <= address.max_prefixlen)
-    if not fits or announced.mode not in ("local", "remote", "auto"):
+    if not fits or announced.mode not in ("layer2", "local", "remote", "auto"):
         return None
     return Announced(str(address), announced.mode, subnet, length, bool(announced.skips_dad))
 
@@ -324,8 +327,11 @@ def write_snapshot(file: Path, snapshot: Snapshot) -> None:
     """Stores a snapshot for a start without the API server. If the disk is full, the previous one stays."""
     with contextlib.suppress(OSError):
         if snapshot.services:
+            # COMPAT(0.6.0, stored): that release ignores the last element, and announces in `local` mode.
+            services = [it._replace(addresses=without_layer2(it.addresses)) for it in snapshot.services]
+            layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
             # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
-            content = json.dumps([snapshot.services, {}, snapshot.servers, snapshot.hosts, snapshot.calico])
+            content = json.dumps([services, {}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2])
             files.replace(file, content.encode(), 0o600)
         else:
             file.unlink(missing_ok=True)
@@ -335,8 +341,9 @@ def read_snapshot(file: Path) -> Snapshot | None:
     """Returns the snapshot that `write_snapshot` stored, or None if the file cannot be read."""
     try:
         stored: Any = json.loads(file.read_bytes())
+        layer2 = set(stored[5] if stored[5:] else ())
         services = [
-            AnnouncedService(name, [Announced(*entry) for entry in addresses], *more)
+            AnnouncedService(name, with_layer2((Announced(*entry) for entry in addresses), layer2), *more)
             for name, addresses, *more in stored[0]
         ]
         services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address, ip_interface, ip_network
 from typing import Any
 
 import pytest
@@ -23,7 +23,8 @@ UPLINK = Link("eth0", (ip_interface("192.0.2.1/24"),), "02:00:00:00:00:01", "rec
 
 def test_it_is_read_as_it_was_written() -> None:
     """A profile is read as it was written, and keys and fields of a later release are ignored."""
-    node = NodeProfile((UPLINK,), (ADDRESS,), {ADDRESS: "m"}, {ADDRESS: "no"}, selectors=(7,))
+    vlan = Link("vlan", routes=(ip_network("203.0.113.0/24"),))
+    node = NodeProfile((vlan, UPLINK), (ADDRESS,), {ADDRESS: "m"}, {ADDRESS: "no"}, selectors=(7,))
     probe_results = ProbeResults(
         (ADDRESS,), (ADDRESS,), 2, (ADDRESS,), ("eth0",), is_deaf=True, has_lost_gateway=True
     )

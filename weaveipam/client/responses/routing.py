@@ -118,9 +118,9 @@ class Announcement(TypedDict):
     services: list[str]
     """The Services that use the address, as `NAMESPACE/NAME`."""
     mode: str
-    """`local` (layer 2) or `remote` (BGP)."""
+    """`layer2`, `local` (layer 2, with the address on an interface) or `remote` (BGP)."""
     node: str | None
-    """The node that responds to ARP or NDP for a `local` address."""
+    """The node that responds to ARP or NDP for a layer 2 address."""
     here: bool
     """Whether this node has the address."""
     why: str
@@ -133,9 +133,11 @@ class Announcement(TypedDict):
     `NoNode` can last for a few seconds.
     """
     chosen: str | None
-    """The node elected for a `local` address, even while another host or an absent node has the address."""
+    """The node elected for a layer 2 address, even while another host or an absent node has the address."""
     device: str | None
     """The interface on the elected node."""
+    other_devices: list[str]
+    """More interfaces of that node, if no node has an address or route in a `layer2` address's subnet."""
     previous: str | None
     """The IP of the previous node, if the address has moved here from a running node."""
     second: str | None

@@ -2,8 +2,8 @@
 The node profile, which describes a node's interfaces and the Service addresses that it can announce.
 
 One node announces each Service address. Every daemon computes which node that is from the profiles of all
-nodes, so they all reach the same result. A node *holds* an address while the address is configured on one of
-its interfaces. Nodes also probe each other, and publish the results so that addresses can fail over.
+nodes, so they all reach the same result. A node *holds* an address while its kernel responds to ARP or NDP
+for it. Nodes also probe each other, and publish the results so that addresses can fail over.
 
 `weaveipam routes` reports the profile to its daemon. The daemon adds the facts that follow from the node's
 labels, and publishes the result by gossip. Both steps use JSON, whose keys are the attribute names below, and
@@ -25,6 +25,7 @@ from ipaddress import (
     IPv6Network,
     ip_address,
     ip_interface,
+    ip_network,
 )
 from itertools import islice
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar, get_args
@@ -50,6 +51,8 @@ class Link(NamedTuple):
     state: LinkState = "up"
     is_default: bool = False
     """Whether the default route uses this interface."""
+    routes: tuple[Network, ...] = ()
+    """The subnets that the interface reaches without a gateway, although it has no address in them."""
 
     @property
     def networks(self) -> tuple[Network, ...]:
@@ -106,9 +109,9 @@ class NodeProfile(NamedTuple):
     is_ready: bool = True
     """Whether the daemon's pod is ready, and is not being deleted."""
     is_holding: bool = False
-    """Whether the node holds `local` (layer 2) addresses, and keeps them even if its pod is not ready."""
+    """Whether the node holds layer 2 addresses, and keeps them even if its pod is not ready."""
     held: frozenset[Address] = frozenset()
-    """The addresses that the node holds in `local` mode. Not published."""
+    """The layer 2 addresses that the node holds. Not published."""
     probe_results: ProbeResults = ProbeResults()
     terms: Mapping[str, int] | None = None
     """
@@ -118,7 +121,7 @@ class NodeProfile(NamedTuple):
     chooses announcers by hash alone, because its terms do not fit into its profile.
     """
     is_cordoned: bool = False
-    """Whether the node holds addresses in `local` mode and may be shut down soon."""
+    """Whether the node holds layer 2 addresses and may be shut down soon."""
 
 
 def _flatten(profile: NodeProfile) -> dict[str, Any]:
@@ -136,7 +139,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
     document = values | {
         **{key: list(map(str, values[key])) for key in ("gateways", "silent", "quiet", "deaf")},
         "held": sorted(map(str, profile.held)),
-        "links": [[link.name, list(map(str, link.addresses)), *link[2:]] for link in profile.links],
+        "links": list(map(_format_link, profile.links)),
         # COMPAT(0.5.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
@@ -195,7 +198,14 @@ def decode_profile(profile: bytes) -> NodeProfile | None:
         return NodeProfile(is_running=False)
 
 
-def _parse_link(name: Any, addresses: Any, hardware: Any, state: Any, is_default: Any) -> Link:
+def _format_link(link: Link) -> list[object]:
+    entry = [link.name, list(map(str, link.addresses)), link.hardware, link.state, link.is_default]
+    return [*entry, list(map(str, link.routes))] if link.routes else entry
+
+
+def _parse_link(
+    name: Any, addresses: Any, hardware: Any, state: Any, is_default: Any, routes: Any = ()
+) -> Link:
     interface_address = tuple(ip_interface(_require_type(str, text)) for text in addresses)
     known_state: LinkState = state if state in get_args(LinkState) else "unused"
     return Link(
@@ -204,6 +214,7 @@ def _parse_link(name: Any, addresses: Any, hardware: Any, state: Any, is_default
         _require_type(str, hardware),
         known_state,
         _require_type(bool, is_default),
+        tuple(ip_network(_require_type(str, text)) for text in routes),
     )
 
 

@@ -17,7 +17,7 @@ class Choice(NamedTuple):
     services: str
     """The Services that use the address, as space-separated `NAMESPACE/NAME`."""
     is_remote: bool
-    """Whether the address is announced in `remote` (BGP) mode, rather than `local` (layer 2) mode."""
+    """Whether the address is announced in `remote` (BGP) mode, rather than on layer 2."""
     here: bool
     """Whether this node should hold the address now."""
     node: str | None = None
@@ -48,6 +48,10 @@ class Choice(NamedTuple):
     """
     has_second_node: bool = False
     """Whether the other host that responds for the address is a node of this cluster."""
+    is_layer2: bool = False
+    """Whether the mode is `layer2`, in which the address is added to no interface."""
+    other_devices: tuple[str, ...] = ()
+    """The interfaces on which a `layer2` address is announced in addition to `device`."""
 
 
 class Choices:
@@ -115,6 +119,8 @@ def _parse_choice(entry: Any, own_name: str) -> Choice:
         address=ip_address(entry["address"]),
         services=" ".join(entry["services"]),
         is_remote=entry["mode"] == "remote",
+        is_layer2=entry["mode"] == "layer2",
+        other_devices=tuple(entry.get("other_devices", ())),
         device=entry["device"] if entry["chosen"] == own_name and entry["reason"] != "NoNode" else None,
         previous=ip_address(entry["previous"]) if entry["previous"] else None,
         is_own=entry["owner"] == own_name,

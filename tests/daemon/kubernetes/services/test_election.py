@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address, ip_interface, ip_network
 from typing import Any
 
 import pytest
 
-from support.election import elect_all
+from support.election import elect_all, watched_for
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile
+from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile, ProbeResults
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
     SUBNETS_MAX,
@@ -404,3 +404,48 @@ def test_an_eligible_incumbent_stays(
     hosts = {name: it._replace(**changes.get(name, {})) for name, it in hosts.items()}
 
     assert {node} == {choice(service(endpoints, is_local=is_local), me=me, hosts=hosts).node for me in HOSTS}
+
+
+PUBLIC = DMZ._replace(mode="layer2")
+
+
+def with_vlan(names: str, *routes: str) -> dict[str, NodeProfile]:
+    """The hosts, of which those in `names` have a VLAN interface with these routes, but no address."""
+    vlan = Link("vlan", hardware="mac", routes=tuple(map(ip_network, routes)))
+    return HOSTS | {name: HOSTS[name]._replace(links=(*HOSTS[name].links, vlan)) for name in names}
+
+
+@pytest.mark.parametrize(
+    ("entry", "routes", "expected"),
+    [
+        (PUBLIC, ["192.0.2.0/24"], ("b", "vlan")),
+        (DMZ, ["192.0.2.0/24"], ("a", "eth0")),
+        (DMZ._replace(mode="auto"), ["192.0.2.0/24"], (None, None)),
+        (LOCAL._replace(mode="layer2"), ["10.0.0.128/25"], ("a", "eth0")),
+    ],
+)
+def test_a_route_shows_the_segment(entry: Announced, routes: list[str], expected: object) -> None:
+    """Only a `layer2` address outside the nodes' subnets goes to an interface that has a route to it."""
+    found = choice(service("a", entry), hosts=with_vlan("b", *routes))
+
+    assert (expected, ()) == ((found.node, found.device), found.other_devices)
+
+
+def test_an_unknown_segment_may_be_any_vlan() -> None:
+    """Without a route, a `layer2` address is also announced on the allowed interfaces with no address."""
+    hosts = with_vlan("a")
+
+    assert ("vlan",) == choice(service("a", PUBLIC), hosts=hosts).other_devices
+    assert not choice(service("a", PUBLIC), hosts=hosts, announcer_interfaces=["eth0"]).other_devices
+    assert not choice(service("a", DMZ), hosts=hosts).other_devices
+
+
+def test_the_uplink_is_probed_for_a_vlan_without_addresses() -> None:
+    """Probes of the uplink notice a power failure, so the failover does not have to wait for gossip."""
+    hosts, web = with_vlan("ab", "192.0.2.0/24"), service("b", PUBLIC)
+    election = NodeElection("a", ClusterView(NODES, [*NODES], hosts), PoolRules())
+    assert "10.0.0.2" in [link.address for link in watched_for(election, elect_all(election, [web]))]
+
+    hosts["a"] = hosts["a"]._replace(probe_results=ProbeResults(silent=(ip_address("10.0.0.2"),)))
+
+    assert "a" == choice(web, hosts=hosts).node

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address, ip_interface, ip_network
 from random import Random
 from typing import Any
 
@@ -120,7 +120,7 @@ def change_service(world: World, rng: Random) -> None:
     else:
         addresses = [
             Announced(
-                address, rng.choice(["local", "local", "remote", "auto"]), rng.choice(["", "10.9.0.0/24"])
+                address, rng.choice(["local", "layer2", "remote", "auto"]), rng.choice(["", "10.9.0.0/24"])
             )
             for address in rng.sample(ADDRESSES, rng.choice([0, 1, 1, 2]))
         ]
@@ -157,6 +157,12 @@ def change_node(world: World, rng: Random) -> None:
         {"links": (link._replace(state=rng.choice(["recovering", "down", "unused"])),)},
         {"links": (link._replace(name="bond0"),)},
         {"links": (link, second)},
+        {
+            "links": (
+                link,
+                Link("vlan", hardware="mac", routes=rng.choice([(), (ip_network("10.1.0.0/24"),)])),
+            )
+        },
         {"gateways": (ip_address(rng.choice(["10.0.0.254", ADDRESSES[0]])),)},
         {"selectors": PoolRules((), [DMZ]).apply_to_profile(node, {"dmz": ""}).selectors},
         {"terms": None},

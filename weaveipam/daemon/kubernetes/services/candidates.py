@@ -1,7 +1,7 @@
 """
 Determines which nodes can announce a Service address, from their profiles and the address's pool.
 
-A `local` (layer 2) address can only be announced by a node that has an interface on the address's network
+A `layer2` or `local` address can only be announced by a node that has an interface on the address's network
 segment, whereas a `remote` (BGP) address has no such requirement. An operator can restrict the nodes further.
 `election` then chooses among the remaining candidates. This module performs no I/O.
 
@@ -15,7 +15,7 @@ segment, whereas a `remote` (BGP) address has no such requirement. An operator c
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from ipaddress import ip_network
 from typing import NamedTuple
 from zlib import crc32
@@ -29,6 +29,8 @@ from weaveipam.kube.service_status import Announcers
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label that excludes a node from announcing any address."""
+OTHER_DEVICES_MAX = 16
+"""The most additional interfaces on which a node announces an address whose segment is unknown."""
 _SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
@@ -38,6 +40,8 @@ class Rule(NamedTuple):
     entries: tuple[Announcers, ...] = (Announcers(),)
     is_fast: bool = False
     """Whether the address's pool has the setting `fast_failover`."""
+    is_layer2: bool = False
+    """Whether the mode is `layer2`, which also finds the interfaces on which a node has no address."""
 
     @property
     def labels(self) -> str:
@@ -140,7 +144,7 @@ class PoolRules:
 
         Spare SR-IOV interfaces move into pods, so listing them would keep changing the profile.
         """
-        is_spare = link.state == "down" and not (link.addresses or link.is_default)
+        is_spare = link.state == "down" and not (link.addresses or link.routes or link.is_default)
         return not is_spare or any(_matches(pattern, link.name) for pattern in self._interfaces)
 
 
@@ -177,6 +181,8 @@ class Segment(NamedTuple):
     A node that publishes no terms (see `terms`) ignores the holder and follows only the hash. If there is
     such a node, the others must do the same, or two nodes would announce the address.
     """
+    is_assumed: bool = False
+    """Whether no node's address or route shows where the segment is, so that `devices` are the uplinks."""
 
 
 class Candidates:
@@ -187,23 +193,50 @@ class Candidates:
         self._profiles = cluster.profiles
         self._live = cluster.live
         self._hosts = cluster.hosts
+        self._layouts = layouts
         self._links: dict[Network, list[tuple[str, Link]]] = {}
+        self._routes: dict[Network, list[tuple[str, Link]]] = {}
         for name, layout in layouts.items():
             for network, link in layout.networks:
                 self._links.setdefault(network, []).append((name, link))
-        self._lengths = sorted({(network.version, network.prefixlen) for network in self._links})
+            for network, link in layout.routes:
+                self._routes.setdefault(network, []).append((name, link))
+        self._lengths = sorted({(net.version, net.prefixlen) for net in (*self._links, *self._routes)})
         self._segments: dict[tuple[Rule, tuple[Network, ...] | None], Segment] = {}
         self._selections: dict[Rule, dict[str, Announcers]] = {}
 
     def networks_of(self, address: Address) -> tuple[Network, ...]:
         """Returns the networks on any node's links that contain an address, from largest to smallest."""
+        return self._enclosing(address, self._links)
+
+    def _enclosing(self, address: Address, networks: Container[Network]) -> tuple[Network, ...]:
         lengths = (length for version, length in self._lengths if version == address.version)
         enclosing = (ip_network((address, length), strict=False) for length in lengths)
-        return tuple(network for network in enclosing if network in self._links)
+        return tuple(network for network in enclosing if network in networks)
 
     def local(self, rule: Rule, address: Address) -> Segment:
-        """Returns the candidates for a local address."""
-        return self._segment(rule, self.networks_of(address))
+        """Returns the candidates for a `layer2` or `local` address."""
+        networks = self.networks_of(address)
+        if rule.is_layer2 and not networks:
+            networks = self._enclosing(address, self._routes)
+        return self._segment(rule, networks)
+
+    def other_devices(self, rule: Rule, segment: Segment, name: str, version: int) -> tuple[str, ...]:
+        """
+        Returns the interfaces on which a node announces a `layer2` address, besides the one in `segment`.
+
+        If the segment is only assumed, the clients may also be on a VLAN in which the node has no address.
+        """
+        if not (rule.is_layer2 and segment.is_assumed):
+            return ()
+        entry = self._select_nodes(rule)[name]
+        names = [
+            link.name
+            for link in self._profiles[name].links
+            if link.hardware and link.state != "down" and _allows(entry, link)
+            if link.name != segment.devices[name] and all(own.version != version for own in link.addresses)
+        ]
+        return tuple(names[:OTHER_DEVICES_MAX])
 
     def remote(self, rule: Rule) -> Segment:
         """Returns the candidates for a remote address."""
@@ -211,20 +244,22 @@ class Candidates:
 
     def changed_networks(self, earlier: Candidates) -> set[Network]:
         """Returns the networks that have appeared or disappeared since an earlier view of the cluster."""
-        return set(self._links) ^ set(earlier._links)
+        return (self._links.keys() ^ earlier._links.keys()) | (self._routes.keys() ^ earlier._routes.keys())
 
     def changed_nodes(self, earlier: Candidates) -> set[str] | None:
         """
         Returns the nodes whose interface or steadiness differs in a segment that an earlier view has used.
 
-        Returns None if the support for incumbents differs, because that affects all nodes.
+        Returns None if a segment differs in a way that affects all its nodes.
         """
         names: set[str] = set()
         for (rule, networks), before in earlier._segments.items():
-            if any(network not in self._links for network in networks or ()):
+            if any(net not in self._links and net not in self._routes for net in networks or ()):
                 continue
             after = self._segment(rule, networks)
-            if before.supports_incumbents != after.supports_incumbents:
+            if before.supports_incumbents != after.supports_incumbents or (
+                rule.is_layer2 and before.is_assumed != after.is_assumed
+            ):
                 return None
             names |= before.steady ^ after.steady
             names.update(name for name, _ in before.devices.items() ^ after.devices.items())
@@ -235,10 +270,14 @@ class Candidates:
         if segment := self._segments.get((rule, networks)):
             return segment
         if networks is None:
-            links = dict.fromkeys(self._select_nodes(rule), Link(""))
+            segment = self._build_segment(rule, dict.fromkeys(self._select_nodes(rule), Link("")))
+        elif inside := self._links_in(rule, networks):
+            segment = self._build_segment(rule, _best_links(inside))
         else:
-            links = self._choose_links(rule, networks)
-        return self._segments.setdefault((rule, networks), self._build_segment(rule, links))
+            selected = self._select_nodes(rule).items()
+            uplinks = ((name, link) for name, entry in selected for link in self._uplinks(entry, name))
+            segment = self._build_segment(rule, _best_links(uplinks))._replace(is_assumed=True)
+        return self._segments.setdefault((rule, networks), segment)
 
     def _select_nodes(self, rule: Rule) -> dict[str, Announcers]:
         """Returns the nodes that a rule selects, each with the first entry that selects it."""
@@ -249,25 +288,12 @@ class Candidates:
             self._selections[rule] = {name: entry for name, entry in matches if entry is not None}
         return self._selections[rule]
 
-    def _choose_links(self, rule: Rule, networks: Sequence[Network]) -> dict[str, Link]:
-        """
-        Returns the interface that each selected node would use, by node name, even if it is down.
-
-        Interfaces in one of `networks` are preferred. Only if no selected node has such an interface are the
-        uplinks assumed to be on the address's segment.
-        """
+    def _links_in(self, rule: Rule, networks: Sequence[Network]) -> list[tuple[str, Link]]:
+        """Returns the allowed links in `networks` with their nodes, best first, even if they are down."""
         selected = self._select_nodes(rule)
-        inside = (entry for network in reversed(networks) for entry in self._links[network])
-        entries = [
-            (name, link) for name, link in inside if name in selected and _allows(selected[name], link)
-        ]
-        entries = entries or [
-            (name, link) for name in selected for link in self._uplinks(selected[name], name)
-        ]
-        links: dict[str, Link] = {}
-        for name, link in sorted(entries, key=lambda entry: entry[1].state == "down"):
-            links.setdefault(name, link)
-        return links
+        indexes = (self._links, self._routes) if rule.is_layer2 else (self._links,)
+        inside = (entry for index in indexes for net in reversed(networks) for entry in index.get(net, ()))
+        return [(name, link) for name, link in inside if name in selected and _allows(selected[name], link)]
 
     def _uplinks(self, entry: Announcers, name: str) -> list[Link]:
         """Returns the interfaces that a node can use for an address outside its networks, best first."""
@@ -299,7 +325,11 @@ class Candidates:
             (up, f"the link is down: {_abbreviate(unplugged)}"),
         )
         silent = self._presence.quiet if rule.is_fast else self._presence.silent
-        responsive = frozenset(name for name in up if not (silent and has_any(links[name], silent)))
+        responsive = frozenset(
+            name
+            for name, device in up.items()
+            if not (silent and has_any(self._layouts[name].stand_ins.get(device, links[name]), silent))
+        )
         allowed = frozenset(name for name in included if links[name].state != "down")
         steady = (name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
@@ -307,6 +337,14 @@ class Candidates:
         return Segment(
             up, frozenset(up), responsive, frozenset(steady), allowed, why_none, supports_incumbents
         )
+
+
+def _best_links(entries: Iterable[tuple[str, Link]]) -> dict[str, Link]:
+    """Returns each node's first link that is not down, or else its first link."""
+    links: dict[str, Link] = {}
+    for name, link in sorted(entries, key=lambda entry: entry[1].state == "down"):
+        links.setdefault(name, link)
+    return links
 
 
 def _abbreviate(texts: Sequence[str], limit: int = 3) -> str:

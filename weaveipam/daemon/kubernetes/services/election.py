@@ -1,7 +1,8 @@
 """
 Elects the nodes that announce each Service address.
 
-One node announces a `local` (layer 2) address, whereas all eligible nodes announce a `remote` (BGP) address.
+One node announces a *local* address, whose mode is `layer2` or `local`, whereas all eligible nodes announce a
+`remote` (BGP) address.
 The election exchanges no messages. Every daemon computes it on its own, and daemons with the same input
 choose the same node. This module performs no I/O.
 
@@ -10,7 +11,7 @@ eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a re
 
 - A *profile* is what a node's daemon publishes through gossip: the node's interfaces (*links*), its probe
   results and the addresses that it holds.
-- A *holder* is a node that has the address on one of its interfaces. An *incumbent* is a holder that may keep
+- A *holder* is a node whose kernel responds for the address. An *incumbent* is a holder that may keep
   the address.
 - A *term* is a counter that each takeover increments. Among several incumbents, the highest term wins (see
   `terms`).
@@ -88,6 +89,7 @@ class NodeChoice(NamedTuple):
     second: str | None = None
     is_fast: bool = False
     rechecks: bool = False
+    other_devices: Sequence[str] = ()
 
     def document(self) -> responses.Announcement:
         """Returns the choice in the format of the HTTP API."""
@@ -110,6 +112,7 @@ class NodeChoice(NamedTuple):
             "second": self.second,
             "is_fast": self.is_fast,
             "rechecks": self.rechecks,
+            "other_devices": list(self.other_devices),
         }
 
 
@@ -218,9 +221,9 @@ class NodeElection:
         if choice.address in self._owners or address in self._roles:
             return None
         endpoints = [node for service in services for node in service.endpoints]
-        if not endpoints and (choice.mode == "local" or any(service.is_local for service in services)):
+        if not endpoints and (choice.mode != "remote" or any(service.is_local for service in services)):
             return ()
-        rule = self._rules.of(address, services[0].announcers)
+        rule = self._rule_of(choice, services)
         if choice.mode == "remote":
             if choice.here:
                 return (self._me,)
@@ -325,7 +328,7 @@ class NodeElection:
         role = f"the address of the node {owner}" if owner else self._roles.get(address)
         if role:
             return choice._replace(why=f"it is {role}. {_REMOVE_ADVICE}", reason="AddressInUse", owner=owner)
-        rule = self._rules.of(address, services[0].announcers)
+        rule = self._rule_of(choice, services)
         if mode == "remote":
             return self._choose_remote(choice, rule, services)
         if not any(service.endpoints for service in services):
@@ -336,6 +339,10 @@ class NodeElection:
                 node=node, chosen=node, announced=True, why=_explain_choice(node, services)
             )
         return self._choose_local(choice, rule, services)
+
+    def _rule_of(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> Rule:
+        rule = self._rules.of(_parse_address(choice.address), services[0].announcers)
+        return rule._replace(is_layer2=choice.mode == "layer2")
 
     def _choose_for_node_address(
         self, choice: NodeChoice, owner: str, services: Sequence[AnnouncedService]
@@ -363,7 +370,12 @@ class NodeElection:
         node = _elect_node(choice.address, services, _required_nodes(services), eligible, incumbents)
         if node is None:
             return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
-        choice = choice._replace(chosen=node, device=segment.devices[node], is_fast=rule.is_fast)
+        choice = choice._replace(
+            chosen=node,
+            device=segment.devices[node],
+            other_devices=self._candidates.other_devices(rule, segment, node, address.version),
+            is_fast=rule.is_fast,
+        )
         return self._apply_probes(choice, node, segment, services)
 
     def _incumbents(

@@ -35,8 +35,12 @@ class Layout(NamedTuple):
     """The node's addresses, each with all addresses of the first link that has it."""
     networks: list[tuple[Network, Link]]
     """Each network in which a link can announce addresses."""
+    routes: list[tuple[Network, Link]]
+    """Each network that a link only has a route to, in which it can announce `layer2` addresses."""
     probed: list[tuple[Network, CircleEntry]]
     """Each link that can be probed, with the network that identifies its segment."""
+    stand_ins: dict[str, Link]
+    """For the name of each link without a subnet, the link that is probed in its place."""
 
 
 def layouts_of(profiles: Mapping[str, NodeProfile], earlier: Mapping[str, Layout]) -> dict[str, Layout]:
@@ -51,13 +55,17 @@ def layouts_of(profiles: Mapping[str, NodeProfile], earlier: Mapping[str, Layout
 
 
 def _derive(name: str, node: NodeProfile) -> Layout:
-    layout = Layout((node.links, node.gateways), [*map(str, node.gateways)], {}, [], [])
+    layout = Layout((node.links, node.gateways), [*map(str, node.gateways)], {}, [], [], [], {})
+    uplink = max(node.links, key=lambda link: (bool(link.networks), link.is_default), default=None)
     for link in node.links:
+        if uplink and not link.networks:
+            layout.stand_ins[link.name] = uplink
         texts = [str(own.ip) for own in link.addresses]
         for text in texts:
             layout.addresses.setdefault(text, texts)
         if link.state != "unused":
             layout.networks.extend((_intern(network), link) for network in link.networks)
+            layout.routes.extend((_intern(network), link) for network in link.routes)
         inside = [own for own in link.addresses if own.network.prefixlen < own.max_prefixlen]
         if inside and link.hardware and link.state in {"up", "recovering"}:
             own = min(inside, key=lambda own: (own.version, int(own.ip)))

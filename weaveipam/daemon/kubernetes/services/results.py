@@ -120,8 +120,9 @@ class ElectionResults:
         return address in self._users
 
     def held(self) -> list[tuple[str, AnnouncedService]]:
-        """Returns this node's addresses, each with each of its Services. Another thread may call it."""
-        choices = [result.choice for result in [*self._results.values()] if result.choice.here]
+        """Returns the addresses on this node's interfaces with their Services. Another thread may call it."""
+        here = [result.choice for result in [*self._results.values()] if result.choice.here]
+        choices = [choice for choice in here if choice.mode != "layer2"]
         pairs = ((choice.address, self.services.get(name)) for choice in choices for name in choice.services)
         return [(address, service) for address, service in pairs if service]
 

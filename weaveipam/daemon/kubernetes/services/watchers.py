@@ -3,7 +3,8 @@ Chooses the hosts that `weaveipam routes` on this node probes, to detect power f
 
 If every node probed every other node, the traffic would grow quadratically. So the nodes on each network
 segment are arranged in a *circle*, in which each node is the *watcher* of the `WATCHERS` nodes before it.
-What it probes is a node's *link*, that is, its network interface on the segment.
+What it probes is a node's *link*, that is, its network interface on the segment. A link without an address
+cannot be probed, so the node's uplink stands in for it.
 
 If those nodes stop responding, the fault may be the watcher's own. So a watcher also probes *witnesses*: one
 more node and the gateway. Their responses show that the watcher is still connected.
@@ -62,6 +63,7 @@ class Circles:
     def __init__(
         self, me: str, cluster: ClusterView, presence: Presence, layouts: Mapping[str, Layout]
     ) -> None:
+        self._layouts = layouts
         circles: dict[Network, list[CircleEntry]] = {}
         for name, layout in layouts.items():
             if name in cluster.abandoned:
@@ -86,10 +88,15 @@ class Circles:
             chosen: The elected node and interface of each local address.
             fast: The nodes that announce an address from a pool with `fast_failover`.
         """
+        stand_ins = {
+            (node, link.name)
+            for node, device in chosen
+            if node and device and (link := self._layouts[node].stand_ins.get(device))
+        }
         return [
             link
             for circle in self._circles
-            if circle.has_quiet_link or not chosen.isdisjoint(circle.links)
+            if circle.has_quiet_link or not circle.links.isdisjoint(chosen | stand_ins)
             for link in circle.links_to_probe(fast)
         ]
 

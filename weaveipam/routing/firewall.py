@@ -29,10 +29,10 @@ from weaveipam.routing.chains import (
     node_chains,
     services_chain,
 )
-from weaveipam.routing.check.nftables import generation
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
 from weaveipam.routing.masquerade import from_node_chain, masquerade_chain
 from weaveipam.routing.model import Address, Prefix
+from weaveipam.routing.nft_netlink import generation
 from weaveipam.system.log import PlainLog
 
 

@@ -1,44 +1,38 @@
 """
-Reads the nftables ruleset over netlink, because the container image has no `nft` binary.
+Reads the nftables rules of other programs.
 
 This module reads only the chains that a packet enters, and looks up set elements individually, so the size of
 kube-proxy's ruleset does not matter.
-
-A netlink object is a mapping from attribute numbers to values. The numbers are from
-`linux/netfilter/nf_tables.h`, and attribute 1 is the table's name in every request and top-level object.
 """
 
 from __future__ import annotations
 
-import errno
-import os
-import socket
-import struct
-from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Generator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from weaveipam.routing.check.nftables_rules import FAMILIES, Expression, number, steps, text
 from weaveipam.routing.check.verdicts import Hook, Packet, dropping_chain
-from weaveipam.routing.netlink import HEADER, attributes, split_messages
+from weaveipam.routing.netlink import attributes
+from weaveipam.routing.nft_netlink import (
+    DUMP,
+    GET_CHAIN,
+    GET_ELEMENT,
+    GET_RULE,
+    GET_SET,
+    GET_TABLE,
+    INET,
+    Attributes,
+    Connection,
+    items,
+)
 
-_NETLINK_NETFILTER, _SUBSYSTEM = 12, 10 << 8
-_GET_TABLE, _GET_CHAIN, _GET_RULE, _GET_SET, _GET_ELEMENT, _GET_GENERATION = 1, 4, 7, 10, 13, 16
-_REQUEST, _DUMP, _INTERRUPTED, _NESTED = 0x1, 0x300, 0x10, 0x8000
-_ERROR, _DONE = 2, 3
-_GENERAL = struct.Struct("=BBH")
-"""`nfgenmsg`: family, version and resource ID."""
-_ATTRIBUTE = struct.Struct("=HH")
-_INET = 1
-_FAMILY_NAMES: Mapping[int, str] = {_INET: "inet", 2: "ip", 10: "ip6"}
+_FAMILY_NAMES: Mapping[int, str] = {INET: "inet", 2: "ip", 10: "ip6"}
 _HOOKS: Mapping[int, Hook] = {1: "input", 2: "forward", 3: "output"}
 _DORMANT = 1
 """The flag of a table that is disabled."""
 _SKIPPED = frozenset({"nat", "mangle", "raw", "kube-proxy"})
 """Tables that are not firewalls, and that may be large or change often."""
-_RECEIVE_BYTES_MAX = 1 << 16
-_TIMEOUT_S = 10.0
 
 
 class _TableId(NamedTuple):
@@ -68,15 +62,15 @@ class Nftables:
             OSError: the kernel has no nftables, or the rules changed while they were being read.
         """
         result: dict[Packet, tuple[str, str]] = {}
-        with _Connection() as connection:
+        with Connection() as connection:
             self._refresh_bases(connection, force_reload=force_reload)
             for name, base in self._bases:
                 table = _Table(connection, name)
                 # Chain attributes: 3 is the name, and 5 is the policy, where 0 means drop.
-                chain = table.request(_GET_CHAIN, _string_attribute(3, base))[0]
+                chain = table.request(GET_CHAIN, {3: base})[0]
                 hook, policy_drops = _hook(chain), not number(chain.get(5, b"\1"))
                 for packet in packets:
-                    if packet.hook == hook and name.family in {_INET, FAMILIES[packet.source.version]}:
+                    if packet.hook == hook and name.family in {INET, FAMILIES[packet.source.version]}:
                         culprit = dropping_chain(
                             partial(steps, table, packet), base, policy_drops=policy_drops
                         )
@@ -84,30 +78,22 @@ class Nftables:
                             result.setdefault(packet, (f"{_FAMILY_NAMES[name.family]} {name.table}", culprit))
         return result
 
-    def _refresh_bases(self, connection: _Connection, *, force_reload: bool) -> None:
+    def _refresh_bases(self, connection: Connection, *, force_reload: bool) -> None:
         """Lists the base chains again if a table has changed, or if `force_reload` is set."""
         # Table attributes: 2 holds the flags, 3 the object count, and 4 the handle.
         tables = {
             _TableId(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
-            for family, table in connection.request(_GET_TABLE, 0, b"", _DUMP)
+            for family, table in connection.request(GET_TABLE, 0, {}, DUMP)
             if family in _FAMILY_NAMES and text(table[1]) not in _SKIPPED and not number(table[2]) & _DORMANT
         }
         if force_reload or tables != self._tables:
             self._bases = [
                 (name, text(chain[3]))
                 for family in sorted({name.family for name in tables})
-                for _, chain in connection.request(_GET_CHAIN, family, b"", _DUMP)
+                for _, chain in connection.request(GET_CHAIN, family, {}, DUMP)
                 if _hook(chain) is not None and (name := _TableId(family, text(chain[1]))) in tables
             ]
             self._tables = tables
-
-
-def generation() -> int | None:
-    """Returns the generation, which changes whenever any table changes, or None if it is unavailable."""
-    with suppress(OSError), _Connection() as connection:
-        for _, values in connection.request(_GET_GENERATION, 0, b""):
-            return number(values[1])
-    return None
 
 
 def chain_rules(version: int, table: str, chain: str) -> Sequence[Sequence[Expression]]:
@@ -117,7 +103,7 @@ def chain_rules(version: int, table: str, chain: str) -> Sequence[Sequence[Expre
     Raises:
         OSError: the kernel has no nftables, or the rules changed while they were being read.
     """
-    with _Connection() as connection:
+    with Connection() as connection:
         return _Table(connection, _TableId(FAMILIES[version], table)).rules(chain)
 
 
@@ -128,13 +114,11 @@ def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, N
     Raises:
         OSError: the map does not exist, or the kernel has no nftables.
     """
-    with _Connection() as connection:
-        for _, values in connection.request(
-            _GET_ELEMENT, FAMILIES[version], _string_attribute(1, table) + _string_attribute(2, name), _DUMP
-        ):
+    with Connection() as connection:
+        for _, values in connection.request(GET_ELEMENT, FAMILIES[version], {1: table, 2: name}, DUMP):
             # Attribute 3 lists the elements. The chain name is nested in attribute 2 at each level: the
             # element's data, the data's verdict, and the verdict's chain.
-            for element in _items(values.get(3, b"")):
+            for element in items(values.get(3, b"")):
                 verdict = attributes(attributes(element.get(2, b""), 0).get(2, b""), 0)
                 yield text(verdict.get(2, b""))
 
@@ -145,55 +129,18 @@ def _hook(chain: Mapping[int, bytes]) -> Hook | None:
     return _HOOKS.get(number(attributes(chain[4], 0)[1])) if chain.get(7) == b"filter\0" else None
 
 
-class _Connection(socket.socket):
-    """A netlink socket for the nftables subsystem."""
-
-    def __init__(self) -> None:
-        super().__init__(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
-        self.settimeout(_TIMEOUT_S)
-
-    def request(
-        self, kind: int, family: int, body: bytes, flags: int = 0
-    ) -> Iterator[tuple[int, dict[int, bytes]]]:
-        """
-        Sends a request, and yields the family and the attributes of each response.
-
-        The caller must consume all responses before it sends the next request.
-        """
-        body = _GENERAL.pack(family, 0, 0) + body
-        self.send(HEADER.pack(HEADER.size + len(body), _SUBSYSTEM | kind, _REQUEST | flags, 0, 0) + body)
-        while True:
-            for message_type, response_flags, _, _, payload in split_messages(self.recv(_RECEIVE_BYTES_MAX)):
-                code = -struct.unpack_from("=i", payload)[0] if message_type in {_ERROR, _DONE} else 0
-                # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
-                if kind == _GET_RULE and response_flags & _INTERRUPTED:
-                    code = errno.EAGAIN
-                if code:
-                    raise OSError(code, os.strerror(code))
-                if message_type in {_ERROR, _DONE}:
-                    return
-                yield payload[0], attributes(payload, _GENERAL.size)
-            if not flags:
-                return
-
-
 class _Table:
     """An implementation of `nftables_rules.RuleTable` that queries the kernel and caches the results."""
 
-    def __init__(self, connection: _Connection, name: _TableId) -> None:
+    def __init__(self, connection: Connection, name: _TableId) -> None:
         self._connection = connection
         self._id = name
         self._rules: dict[str, list[list[Expression]]] = {}
         self._key_bytes: dict[str, int] = {}
         self._elements: dict[tuple[str, bytes], bytes | None] = {}
 
-    def request(self, kind: int, body: bytes, flags: int = 0) -> list[dict[int, bytes]]:
-        responses = self._connection.request(
-            kind,
-            self._id.family,
-            _string_attribute(1, self._id.table) + body,
-            flags,
-        )
+    def request(self, kind: int, body: Attributes, flags: int = 0) -> list[dict[int, bytes]]:
+        responses = self._connection.request(kind, self._id.family, {1: self._id.table, **body}, flags)
         return [values for _, values in responses]
 
     def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
@@ -202,43 +149,23 @@ class _Table:
             self._rules[chain] = [
                 [
                     Expression(text(part[1]), attributes(part.get(2, b""), 0))
-                    for part in _items(rule.get(4, b""))
+                    for part in items(rule.get(4, b""))
                 ]
-                for rule in self.request(_GET_RULE, _string_attribute(2, chain), _DUMP)
+                for rule in self.request(GET_RULE, {2: chain}, DUMP)
             ]
         return self._rules[chain]
 
     def key_bytes(self, name: str) -> int:
         if name not in self._key_bytes:
             # Set attributes: 2 is the name, and 5 is the key length.
-            self._key_bytes[name] = number(self.request(_GET_SET, _string_attribute(2, name))[0][5])
+            self._key_bytes[name] = number(self.request(GET_SET, {2: name})[0][5])
         return self._key_bytes[name]
 
     def element(self, name: str, key: bytes) -> bytes | None:
         if (name, key) not in self._elements:
-            elements = _attribute(1, key)
-            for outer in (1, 1, 3):  # wrap the value in a key, an element, and a list of elements
-                elements = _attribute(_NESTED | outer, elements)
             try:
-                (element,) = _items(self.request(_GET_ELEMENT, _string_attribute(2, name) + elements)[0][3])
+                (element,) = items(self.request(GET_ELEMENT, {2: name, 3: [{1: {1: key}}]})[0][3])
                 self._elements[name, key] = element.get(2, b"")
             except FileNotFoundError:
                 self._elements[name, key] = None
         return self._elements[name, key]
-
-
-def _attribute(kind: int, value: bytes) -> bytes:
-    return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
-
-
-def _string_attribute(kind: int, name: str) -> bytes:
-    return _attribute(kind, name.encode(errors="surrogateescape") + b"\0")
-
-
-def _items(nested: bytes) -> Iterator[dict[int, bytes]]:
-    """Yields the attributes of each item in a nested list attribute."""
-    start = 0
-    while start < len(nested):
-        length = _ATTRIBUTE.unpack_from(nested, start)[0]
-        yield attributes(nested[start : start + length], _ATTRIBUTE.size)
-        start += length + -length % 4

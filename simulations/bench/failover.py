@@ -34,7 +34,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import cpu_s
 from simulations.testbeds.hosts.segments import UPLINK
 from weaveipam.kube.service_status import Announced
-from weaveipam.routing.services.gratuitous_arp import ARP
+from weaveipam.routing.services.packets import ARP
 
 RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)

@@ -23,8 +23,8 @@ from weaveipam.routing.check.verdicts import Device
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.addresses import read_host_addresses
-from weaveipam.routing.services.gratuitous_arp import ARP, ARP_PACKET, ETHERNET, IP, REPLY, REQUEST
 from weaveipam.routing.services.interfaces import IPVS_DEVICE
+from weaveipam.routing.services.packets import ARP, ARP_PACKET, ETHERNET, IP, REPLY, REQUEST
 
 _NEIGHBOURS = Path("/proc/thread-self/net/arp")
 _COMPLETE = 0x2

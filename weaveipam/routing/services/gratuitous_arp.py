@@ -7,12 +7,27 @@ import heapq
 import itertools
 import math
 import socket
-import struct
-from ipaddress import IPv4Address, IPv6Address
+from ipaddress import IPv4Address
 from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
+from weaveipam.routing.services.packets import (
+    ADVERTISEMENT,
+    ALL_NODES,
+    ARP,
+    ARP_PACKET,
+    BROADCAST,
+    ETHERNET,
+    IP,
+    IPV6,
+    OVERRIDE,
+    REPLY,
+    REQUEST,
+    TARGET_OPTION,
+    multicast_hardware,
+    ndp_packet,
+)
 from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
@@ -22,17 +37,6 @@ When to send announcements, in seconds after the first.
 
 They are repeated because packets can be lost, and because another node may still respond for the address.
 """
-
-ETHERNET, IP, ARP = 1, 0x0800, 0x0806
-REQUEST, REPLY = 1, 2
-BROADCAST = b"\xff" * 6
-ARP_PACKET = struct.Struct("!HHBBH6s4s6s4s")
-"""RFC 826: address types and lengths, operation, the sender's addresses, and the target's addresses."""
-_ADVERTISEMENT = struct.Struct("!BBHI16sBB6s")
-"""RFC 4861, section 4.4: type, code, checksum, flags, target, and the target link-layer address option."""
-NEIGHBOUR_ADVERTISEMENT, _OVERRIDE, _TARGET_OPTION = 136, 1 << 29, 2
-HOPS = 255
-"""The hop limit for neighbour discovery. Receivers drop packets with any other value."""
 
 
 class _Due(NamedTuple):
@@ -119,7 +123,9 @@ def announce_addresses(device: int, addresses: list[Address]) -> None:
                 for packet in _arp_packets(address, hardware):
                     link.sendto(packet, (name, ARP, 0, 0, BROADCAST))
             else:
-                _advertise(device, address, hardware)
+                body = address.packed + TARGET_OPTION + hardware
+                packet = ndp_packet(ADVERTISEMENT, address.packed, ALL_NODES, body, OVERRIDE)
+                link.sendto(packet, (name, IPV6, 0, 0, multicast_hardware(ALL_NODES)))
 
 
 def _arp_packets(address: IPv4Address, hardware: bytes) -> list[bytes]:
@@ -128,13 +134,3 @@ def _arp_packets(address: IPv4Address, hardware: bytes) -> list[bytes]:
         ARP_PACKET.pack(ETHERNET, IP, 6, 4, operation, hardware, address.packed, target, address.packed)
         for operation, target in ((REQUEST, bytes(6)), (REPLY, hardware))
     ]
-
-
-def _advertise(device: int, address: IPv6Address, hardware: bytes) -> None:
-    # The kernel fills in the checksum.
-    fields = (NEIGHBOUR_ADVERTISEMENT, 0, 0, _OVERRIDE, address.packed, _TARGET_OPTION, 1, hardware)
-    with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as sender:
-        sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOPS)
-        sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
-        sender.bind((str(address), 0, 0, device))
-        sender.sendto(_ADVERTISEMENT.pack(*fields), ("ff02::1", 0, 0, device))

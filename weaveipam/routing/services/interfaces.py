@@ -14,7 +14,7 @@ from weaveipam.core.protocol.node_profile import Link, LinkState
 from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.model import TUNNEL_DEVICE, Address
 from weaveipam.routing.netlink import Netlink, Request, attributes
-from weaveipam.routing.services.gratuitous_arp import ETHERNET
+from weaveipam.routing.services.packets import ETHERNET
 from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of
 
 CARRIER_S = 3.0

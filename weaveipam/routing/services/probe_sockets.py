@@ -16,31 +16,40 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from weaveipam.routing.icmp import ECHO_FORMATS, checksum
+from weaveipam.routing.icmp import ECHO_FORMATS
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import FAMILIES
-from weaveipam.routing.services.gratuitous_arp import (
+from weaveipam.routing.services.node_probe import Channel, Prober
+from weaveipam.routing.services.packets import (
+    ADVERTISEMENT,
     ARP,
     ARP_PACKET,
     BROADCAST,
     ETHERNET,
     HOPS,
     IP,
-    NEIGHBOUR_ADVERTISEMENT,
+    IPV6,
     REPLY,
     REQUEST,
+    SOLICITATION,
+    SOURCE_OPTION,
+    TARGET_OPTION,
+    multicast_hardware,
+    ndp_packet,
+    solicited_group,
 )
-from weaveipam.routing.services.node_probe import Channel, Prober
 
-_IPV6, _SOLICITATION, _ICMP6_FILTER = 0x86DD, 135, 1
-_SOLICITED = IPv6Address("ff02::1:ff00:0").packed[:13]
-"""The solicited-node multicast prefix (RFC 4291, section 2.7.1). The target's last three bytes follow it."""
-_TARGET, _OPTIONS = slice(8, 24), 24
-"""The position of the target address, and the offset of the options, in a neighbour advertisement."""
-_SOURCE_OPTION, _HARDWARE_OPTION = bytes((1, 1)), bytes((2, 1))
+_TARGET, _OPTIONS = slice(48, 64), 64
+"""The position of the target address, and the offset of the options, in an advertisement's IPv6 packet."""
 _ATTACH_FILTER = 26
 _ONLY_REPLIES = ((0x28, 0, 0, 6), (0x15, 0, 1, REPLY), (0x06, 0, 0, ARP_PACKET.size), (0x06, 0, 0, 0))
 """A classic BPF program that loads the operation of an ARP packet, and accepts only replies."""
+_ONLY_ADVERTISEMENTS = (
+    *((0x30, 0, 0, 6), (0x15, 0, 3, socket.IPPROTO_ICMPV6)),
+    *((0x30, 0, 0, 40), (0x15, 0, 1, ADVERTISEMENT)),
+    *((0x06, 0, 0, 0xFFFF), (0x06, 0, 0, 0)),
+)
+"""A program that compares the next header and the ICMPv6 type of an IPv6 packet."""
 
 
 def open_prober(channel: Channel) -> Prober:
@@ -170,37 +179,32 @@ class PingSocket:
 
 
 class ProbeSockets:
-    """Sends ARP probes (IPv4) or neighbour solicitations (IPv6) on one device, and receives the responses."""
+    """
+    Sends ARP probes (IPv4) or neighbour solicitations (IPv6) on one device, and receives the responses.
+
+    It receives at the link layer, because a host firewall can drop advertisements from a Service address.
+    """
 
     def __init__(self, device: str, version: int, *, only_replies: bool = False) -> None:
         """With `only_replies`, the kernel filters out ARP requests, which could otherwise fill the buffer."""
         self._name = device
         self._is_arp = version == IPv4Address(0).version
         with ExitStack() as stack:
-            self._link = self._listener = stack.enter_context(
+            self._link = stack.enter_context(
                 socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0)
             )
-            if only_replies and self._is_arp:
-                program = array("B", b"".join(struct.pack("HBBI", *step) for step in _ONLY_REPLIES))
-                descriptor = struct.pack("HP", len(_ONLY_REPLIES), program.buffer_info()[0])
+            if only_replies or not self._is_arp:
+                steps = _ONLY_REPLIES if self._is_arp else _ONLY_ADVERTISEMENTS
+                program = array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
+                descriptor = struct.pack("HP", len(steps), program.buffer_info()[0])
                 self._link.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, descriptor)
-            self._link.bind((self._name, ARP if self._is_arp else 0))
+            self._link.bind((self._name, ARP if self._is_arp else IPV6))
             self._hardware: bytes = self._link.getsockname()[4]
-            if not self._is_arp:
-                kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
-                self._listener = stack.enter_context(
-                    socket.socket(socket.AF_INET6, kind, socket.IPPROTO_ICMPV6)
-                )
-                # The ICMPv6 filter has one bit per message type. Block all types except advertisements.
-                blocked = [0xFFFFFFFF] * 8
-                blocked[NEIGHBOUR_ADVERTISEMENT >> 5] ^= 1 << (NEIGHBOUR_ADVERTISEMENT & 31)
-                self._listener.setsockopt(socket.IPPROTO_ICMPV6, _ICMP6_FILTER, struct.pack("=8I", *blocked))
-                self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._name.encode())
             self.close = stack.pop_all().close
 
     def fileno(self) -> int:
         """Returns the descriptor that becomes readable when `responses` has packets."""
-        return self._listener.fileno()
+        return self._link.fileno()
 
     def probe_segment(self, address: Address, *, is_held: bool = False) -> None:
         """Probes the whole segment for an address. `is_held` means that this host has the address too."""
@@ -209,11 +213,13 @@ class ProbeSockets:
             return
         # The response to a solicitation without a source address is multicast, and would redirect our clients
         # to the other host. So send an ordinary solicitation.
-        self._listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOPS)
-        self._listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
-        packet = struct.pack("!B7x", _SOLICITATION) + address.packed + _SOURCE_OPTION + self._hardware
-        with suppress(OSError):  # a full queue, or no source address yet: the probe counts as lost
-            self._listener.sendto(packet, (str(IPv6Address(_SOLICITED + address.packed[13:])), 0))
+        packet = struct.pack("!B7x", SOLICITATION) + address.packed + SOURCE_OPTION + self._hardware
+        kind, group = socket.SOCK_RAW | socket.SOCK_NONBLOCK, IPv6Address(solicited_group(address))
+        # If the queue is full, or the device has no source address yet, the probe counts as lost.
+        with suppress(OSError), socket.socket(socket.AF_INET6, kind, socket.IPPROTO_ICMPV6) as sender:
+            sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, HOPS)
+            sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
+            sender.sendto(packet, (str(group), 0, 0, socket.if_nametoindex(self._name)))
 
     def probe_host(self, address: Address, hardware: str, source: Address) -> None:
         """
@@ -227,17 +233,16 @@ class ProbeSockets:
                 ETHERNET, IP, 6, 4, REQUEST, self._hardware, sender, bytes(6), address.packed
             )
         else:
-            group = _SOLICITED + address.packed[13:]
-            body = address.packed + (b"" if source.is_unspecified else _SOURCE_OPTION + self._hardware)
-            packet = _solicitation(source.packed, address.packed if hardware else group, body)
-            # An IPv6 multicast MAC address is 33:33 followed by the group's last four bytes (RFC 2464).
-            broadcast = b"\x33\x33" + group[12:]
+            group = solicited_group(address)
+            body = address.packed + (b"" if source.is_unspecified else SOURCE_OPTION + self._hardware)
+            packet = ndp_packet(SOLICITATION, source.packed, address.packed if hardware else group, body)
+            broadcast = multicast_hardware(group)
         with suppress(ValueError):  # a malformed MAC address from a damaged profile: that node never responds
             self._send(packet, bytes.fromhex(hardware.replace(":", "")) or broadcast)
 
     def _send(self, packet: bytes, receiver: bytes) -> None:
         try:
-            self._link.sendto(packet, (self._name, ARP if self._is_arp else _IPV6, 0, 0, receiver))
+            self._link.sendto(packet, (self._name, ARP if self._is_arp else IPV6, 0, 0, receiver))
         except OSError as error:
             # If the queue is full, the probe counts as lost.
             if error.errno not in {errno.EAGAIN, errno.ENOBUFS}:
@@ -247,28 +252,19 @@ class ProbeSockets:
         """Yields the IP address that each pending packet claims, and the sender's MAC address."""
         with suppress(BlockingIOError):
             while True:
-                packet = self._listener.recv(2048)
+                packet, (*_, source) = self._link.recvfrom(2048)
                 if self._is_arp and len(packet) >= ARP_PACKET.size:
                     hardware, sender = ARP_PACKET.unpack_from(packet)[5:7]
                     yield IPv4Address(sender), hardware.hex(":")
-                elif not self._is_arp and len(packet) >= _OPTIONS and packet[0] == NEIGHBOUR_ADVERTISEMENT:
-                    yield IPv6Address(packet[_TARGET]), _hardware_in(packet[_OPTIONS:])
-
-
-def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
-    """Builds a neighbour solicitation with its IPv6 header, because the kernel never sends from `::`."""
-    rest = bytes(4) + body
-    length, addresses = 4 + len(rest), source + receiver
-    summed = addresses + struct.pack("!IIBx", length, socket.IPPROTO_ICMPV6, _SOLICITATION) + rest
-    header = struct.pack("!IHBB", 6 << 28, length, socket.IPPROTO_ICMPV6, HOPS) + addresses
-    return header + struct.pack("!BxH", _SOLICITATION, checksum(summed)) + rest
+                elif not self._is_arp and len(packet) >= _OPTIONS:
+                    yield IPv6Address(packet[_TARGET]), _hardware_in(packet[_OPTIONS:]) or source.hex(":")
 
 
 def _hardware_in(options: bytes) -> str:
     """Returns the MAC address in a neighbour advertisement's options, or an empty string if it has none."""
     # Each option starts with its type and its length in units of 8 bytes. A length of 0 is invalid.
     while options[1:2].strip(b"\0"):
-        if options.startswith(_HARDWARE_OPTION):
+        if options.startswith(TARGET_OPTION):
             return options[2:8].hex(":")
         options = options[8 * options[1] :]
     return ""

@@ -25,9 +25,8 @@ from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.kube.service_status import Announced
-from weaveipam.routing.services.address_holder import LOCAL_LIFETIME_S
 from weaveipam.routing.services.choice import choices_in, targets_in
-from weaveipam.routing.services.claims import Claims
+from weaveipam.routing.services.claims import LIFETIME_S, Claims
 from weaveipam.routing.services.loop import WAIT_S
 from weaveipam.routing.services.node_probe import Channel, NodeProbes, Target
 from weaveipam.system.log import PlainLog
@@ -235,7 +234,7 @@ class Segment:
         }
         self._set_held(
             name,
-            {key: held[key] for key in steps.leaving} | dict.fromkeys(steps.hold, now + LOCAL_LIFETIME_S),
+            {key: held[key] for key in steps.leaving} | dict.fromkeys(steps.hold, now + LIFETIME_S),
         )
         processes.turn_at = (
             min(steps.due_at, now + WAIT_S) if report == self._report(name, processes) else now

@@ -26,11 +26,11 @@ from weaveipam.errors import ConfigError
 from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.address_holder import FULL_PASS_S, LOCAL_LIFETIME_S, SETTLING_S, AddressHolder
+from weaveipam.routing.services.address_holder import FULL_PASS_S, SETTLING_S, AddressHolder
 from weaveipam.routing.services.addresses import add_request, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.claims import OVERLAP_S
+from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
 from weaveipam.routing.services.conflict_watch import FORGET_S, LASTING_S
 from weaveipam.routing.services.gratuitous_arp import announce_addresses
 from weaveipam.routing.services.interfaces import CARRIER_S, RECOVERY_S
@@ -139,7 +139,7 @@ def test_the_host_does_not_use_them(node: Node) -> None:
     node.reconcile(local(V4), local(V6), remote("198.51.100.7", 24))
 
     assert {f"{V4}/24", f"{V6}/64", "198.51.100.7/24"} == node.held().keys()
-    assert node.held()[f"{V4}/24"] <= LOCAL_LIFETIME_S
+    assert node.held()[f"{V4}/24"] <= LIFETIME_S
     assert ["172.30.0.1", "fd30::1"] == [node.source("172.30.0.201"), node.source("fd30::201")]
     assert before == read_underlay(node.netlink, None, 0)
 
@@ -148,7 +148,7 @@ def test_addresses_are_renewed_together(node: Node) -> None:
     """Addresses are renewed together, because each IPv6 renewal makes the kernel send packets."""
     choices = (local(V4), local("172.30.0.201"))
     node.reconcile(*choices)
-    for choice, left_s in zip(choices, (LOCAL_LIFETIME_S // 2, LOCAL_LIFETIME_S - 10), strict=True):
+    for choice, left_s in zip(choices, (LIFETIME_S // 2, LIFETIME_S - 10), strict=True):
         place = DeviceAddress(
             ip_interface((choice.address, 24)), ip(node.namespace, "link show eth0")[0]["ifindex"]
         )
@@ -156,7 +156,7 @@ def test_addresses_are_renewed_together(node: Node) -> None:
 
     node.reconcile(*choices)
 
-    assert min(node.held().values()) > LOCAL_LIFETIME_S - 10
+    assert min(node.held().values()) > LIFETIME_S - 10
 
 
 def test_the_work_follows_the_change(node: Node) -> None:
@@ -170,7 +170,7 @@ def test_the_work_follows_the_change(node: Node) -> None:
 
             assert {choice.address for choice in wanted} == node.read_profile().held
             assert len(wanted) == len(node.held())
-            assert not events.consume((), node.holder.is_held)
+            assert not events.consume((), node.holder.assigned.has)
     node.reads_addresses = True
     node.reconcile(*choices)
 
@@ -184,7 +184,7 @@ def test_drift_is_repaired(node: Node, choice: Choice) -> None:
     (address,) = node.held()
     with within(node.namespace, LinkEvents) as events:
         ip(node.namespace, f"address del {address} dev {devices(node)[str(choice.address)]}")
-        assert events.consume((), node.holder.is_held)
+        assert events.consume((), node.holder.assigned.has)
 
     node.reconcile(choice)
 
@@ -215,7 +215,7 @@ def test_changes_lead_where_full_passes_do(segments: Segments, node: Node, seed:
 
             assert (devices(oracle), oracle.held().keys()) == (devices(node), node.held().keys())
             assert oracle.read_profile().held == node.read_profile().held
-            assert oracle.holder.remote_prefixes() == node.holder.remote_prefixes()
+            assert oracle.holder.assigned.remote_prefixes() == node.holder.assigned.remote_prefixes()
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:
@@ -607,4 +607,4 @@ def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
         holder = AddressHolder(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO()))
         within(host, lambda: holder.read_profile(0))
 
-    assert holder.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}
+    assert holder.assigned.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

@@ -22,6 +22,15 @@ from typing import NamedTuple
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 
+LIFETIME_S = 60
+"""
+Seconds for which the kernel holds an address that is not renewed.
+
+This is long enough for the address to survive an upgrade of this process. The drawback is that if the process
+dies, another node may have to wait this long before it can take the address over.
+"""
+RENEWAL_S = 54
+"""All addresses are renewed when any of them has fewer seconds left."""
 PROBES_PER_ROUND = 3
 """The number of probes in one round."""
 RESPONSE_TIMEOUT_S = 0.06

@@ -214,7 +214,7 @@ class Announcer:
 
     def _consume(self, holder: AddressHolder, changes: LinkEvents) -> bool:
         """Consumes the kernel's notifications, and returns whether its state must be read again."""
-        if not changes.consume(holder.interfaces.links, holder.is_held):
+        if not changes.consume(holder.interfaces.links, holder.assigned.has):
             return False
         self._read_at = -math.inf
         holder.interfaces.forget_routes()
@@ -277,7 +277,7 @@ class Announcer:
     def _publish_ports(self, holder: AddressHolder) -> None:
         """Passes the ports to the firewall thread, without those of the host's own addresses."""
         ports = dict(self._all_ports)
-        for address in holder.own:
+        for address in holder.assigned.own:
             ports.pop(address, None)
         if ports != self.ports:
             self.ports = ports
@@ -285,16 +285,16 @@ class Announcer:
 
     def _read_profile(self, holder: AddressHolder) -> NodeProfile:
         """Reads the kernel's links and, when due, its addresses. Returns the profile for the daemon."""
-        now, own = time.monotonic(), holder.own
+        now, own = time.monotonic(), holder.assigned.own
         reads_addresses = now >= self._read_due_at
         profile = holder.read_profile(now, reads_addresses=reads_addresses)
         if reads_addresses:
             self._read_at = now
         # The host can acquire a Service address as its own while the daemon is down.
-        if self.ports is not None and holder.own != own:
+        if self.ports is not None and holder.assigned.own != own:
             self._publish_ports(holder)
-        if self._config.export_table is not None and self.exported is not holder.remote_prefixes():
-            before, self.exported = self.exported, holder.remote_prefixes()
+        if self._config.export_table is not None and self.exported is not holder.assigned.remote_prefixes():
+            before, self.exported = self.exported, holder.assigned.remote_prefixes()
             if self.exported != before:
                 self._update_routes()
         probe_results = self._nodes.probe_results

@@ -14,6 +14,7 @@ from weaveipam.routing.iptables import IptablesError
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.services.addresses import remove_all
+from weaveipam.routing.services.responder import remove_responder
 from weaveipam.routing.state import mark_removed
 from weaveipam.routing.tunnel import delete_device
 from weaveipam.routing.tunnel_addresses import key_of
@@ -49,6 +50,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
         if delete_device(netlink):
             yield "removed the tunnel"
         yield from remove_all(netlink)
+        yield from remove_responder(netlink)
     try:
         if names := remove_rules():
             yield f"removed the iptables chains {', '.join(sorted(set(names)))}"

@@ -54,6 +54,8 @@ class FirewallInputs(NamedTuple):
     """
     Maps each Service address that has just moved here to the node to which its open connections are sent.
     """
+    own: Collection[Address] = ()
+    """The host's own addresses."""
 
 
 class Firewall:

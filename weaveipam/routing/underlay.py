@@ -13,7 +13,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
-from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
+from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface, ip_network
 from typing import Any, NamedTuple, TypeAlias
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
@@ -39,9 +39,9 @@ _LINK_SCOPE = 253
 """Addresses with this scope or a higher one are reachable only from the same link."""
 _ROUTE_BYTES = 12
 """The size of an `rtmsg`, after which a route's attributes begin."""
-_GATEWAY, _PRIORITY = 5, 6
+_DESTINATION, _DEVICE, _GATEWAY, _PRIORITY, _VIA = 1, 4, 5, 6, 18
 """`RTA_*` attribute numbers."""
-_MAIN_TABLE = 254
+_MAIN_TABLE, _UNICAST = 254, 1
 _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
 """`IFF_*` flags."""
 
@@ -194,6 +194,20 @@ def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
         entries = netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE)
         routes = [attributes(entry, _ROUTE_BYTES) for entry in entries]
         yield from sorted(routes, key=lambda values: struct.unpack("=I", values.get(_PRIORITY, bytes(4))))
+
+
+def on_link_routes(netlink: Netlink) -> Iterator[tuple[int, Prefix]]:
+    """Yields the device index and the subnet of each route without a gateway, in any routing table."""
+
+    def is_subnet(entry: bytes) -> bool:
+        # Bytes 0, 1 and 7 of an `rtmsg` are the family, the prefix length and the type.
+        return 0 < entry[1] < HOST_LENGTHS.get(entry[0], 0) and entry[7] == _UNICAST
+
+    for family in FAMILIES.values():
+        for entry in netlink.read(Request(RTM_GETROUTE, {"family": family, "type": _UNICAST}), is_subnet):
+            values = attributes(entry, _ROUTE_BYTES)
+            if _DEVICE in values and _GATEWAY not in values and _VIA not in values:
+                yield struct.unpack("=i", values[_DEVICE])[0], ip_network((values[_DESTINATION], entry[1]))
 
 
 def gateway_of(values: dict[int, bytes]) -> Address | None:

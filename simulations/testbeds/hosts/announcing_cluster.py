@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, fields, replace
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -40,6 +41,7 @@ from weaveipam.kube.client import NODES, PODS, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.service_status import RECORD, SERVICES, Announced, text_of
+from weaveipam.routing.services.responder import read_responding
 
 T = TypeVar("T")
 
@@ -269,8 +271,13 @@ class AnnouncingCluster(Closable):
         return json.loads(subprocess.run(command, check=True, capture_output=True).stdout or "null")
 
     def holders(self, address: str) -> list[str]:
-        """Returns the names of the nodes on which an address is configured."""
-        return [name for name in self._hosts if any(self.ip(name, "address", "show", "to", address))]
+        """Returns the names of the nodes that have an address on an interface, or respond for it."""
+        return [
+            name
+            for name, host in self._hosts.items()
+            if ip_address(address) in within(host, read_responding)
+            or any(self.ip(name, "address", "show", "to", address))
+        ]
 
     def wait(self, condition: Callable[[], T | None], what: str) -> T:
         """

@@ -1,12 +1,11 @@
 """
 Adds, renews and removes the Service addresses that the daemon has elected this host to announce.
 
-To *hold* an address means to have it configured in the kernel, so that the host receives the Service's
-traffic. Every address has a limited lifetime there, so it disappears if this process stops renewing it. This
-module uses the following terms:
+To *hold* an address means that the kernel attracts the Service's traffic. Every address has a limited
+lifetime there, so it disappears if this process stops renewing it. This module uses the following terms:
 
-- A *local* (layer 2) address is held by one node, on its interface to the address's subnet. Before the
-  address is added, ARP or NDP probes check that no other host has it (see `claims`).
+- A *local* address is held by one node, after ARP or NDP probes have shown that no other host has it (see
+  `claims`). The `responder` holds it in the mode `layer2`, and `interface_addresses` in the mode `local`.
 - A *remote* (BGP) address is held on a dummy device, from which a BGP daemon advertises it.
 - The *node profile* reports this host's links and problems to the daemon, which bases its election on it.
 - A `Choice` is the result of the election for one address.
@@ -19,8 +18,10 @@ from __future__ import annotations
 
 import math
 import socket
+from collections import ChainMap
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_interface
+from typing import Any
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile
@@ -39,6 +40,7 @@ from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_repo
 from weaveipam.routing.services.interface_addresses import InterfaceAddresses
 from weaveipam.routing.services.interfaces import SKIPPED_DEVICE, Interfaces
 from weaveipam.routing.services.probe_sockets import AddressProber
+from weaveipam.routing.services.responder import Responder
 from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
@@ -62,6 +64,10 @@ _LEFT_OVER = (
     "another program, such as kube-vip, has put it on {device}, so weaveipam cannot fail it over. Once that "
     "program no longer manages it, run `ip address del {address} dev {device}` on that node"
 )
+_NO_RESPONDER = (
+    "the kernel rejected the nftables rules for the mode layer2: {error}. They need Linux 5.4 or newer, with "
+    "the modules nft_fwd_netdev, nft_fib_inet and nft_nat. Install those, or set services: local in the pool"
+)
 
 
 class AddressHolder:
@@ -76,6 +82,7 @@ class AddressHolder:
         """The addresses that the next reconciliation must cover, even if their choices have not changed."""
         self.interfaces = Interfaces(config, netlink)
         self.assigned = InterfaceAddresses(netlink, self.interfaces, config.service_device)
+        self._responder = Responder(netlink)
         self._claims = Claims()
         self._prober = AddressProber()
         self.conflict_watch = ConflictWatch()
@@ -104,7 +111,10 @@ class AddressHolder:
 
         Without `reads_addresses`, only this object is assumed to have changed addresses since the last read.
         """
-        if self.assigned.read(now, reads_addresses=reads_addresses):
+        has_changed = self.assigned.read(now, reads_addresses=reads_addresses)
+        if has_changed or reads_addresses:
+            has_changed |= self._responder.repair(self.interfaces.links, now)
+        if has_changed:
             self._full_pass_at = -math.inf
             for address in self._announced.keys() - self.held():
                 self._end_announcement(address)
@@ -123,15 +133,20 @@ class AddressHolder:
     @property
     def local(self) -> dict[Address, str]:
         """The local addresses that the host holds, each with its string form."""
-        return self.assigned.local
+        return self.assigned.local | self._responder.texts
 
     def held(self) -> Collection[Address]:
         """Returns the Service addresses that the host has, as far as this object knows."""
-        return self.assigned.known.places.keys()
+        return ChainMap[Address, Any](self.assigned.known.places, self._responder.devices)
+
+    def is_exposed(self, choice: Choice) -> bool:
+        """Returns whether an address is, or may soon be, on an interface, so that it needs a port filter."""
+        is_assigned = choice.address in self.assigned.known.places
+        return not choice.is_layer2 or is_assigned or self.interfaces.has_ipvs
 
     def listen(self, now: float) -> bool:
         """Reads the sockets of `conflict_watch`, and returns whether `reconcile` has an address to probe."""
-        return self.conflict_watch.read({link.hardware for link in self.interfaces.links.values()}, now)
+        return self.conflict_watch.read(self.interfaces.hardware, now)
 
     def repeat_arp(self, now: float) -> None:
         """Announces all local addresses again, because another node may have announced them meanwhile."""
@@ -198,7 +213,7 @@ class AddressHolder:
             for target, choice in targets.items()
             if choice.is_remote or choice.address in actions.hold
         }
-        self._apply(desired, actions.leaving, now)
+        self._apply(scope, desired, actions.leaving, now)
         self._log_withdrawals(before, by_address)
         self._announce(scope, desired, actions.reannounce, now)
         self._arp.send_due(now)
@@ -235,9 +250,16 @@ class AddressHolder:
             address, choice = current.address, current
             if address in declined:
                 del self._failures[address]
-                if not current.device and current.is_remote == declined[address].is_remote:
+                if (
+                    not current.device
+                    and current.is_remote == declined[address].is_remote
+                    and not current.is_layer2
+                ):
                     choice = declined[address]
             if not (choice.here or choice.device):
+                continue
+            if choice.is_layer2:
+                devices[choice] = choice.device or ""
                 continue
             names = (
                 [self._config.service_device, SKIPPED_DEVICE] if choice.is_remote else [choice.device or ""]
@@ -277,10 +299,15 @@ class AddressHolder:
                 continue
             if choice.is_remote:
                 target = self.assigned.remote_target(choice, dummies[name])
+            elif choice.is_layer2:
+                target = DeviceAddress(ip_interface(choice.address), device)
             else:
                 target = self.assigned.local_target(choice, device)
             if not target.device or (choice.address, target.device) in own_addresses:
                 why = errors.get(name, "another program has put it on this node")
+                self._failures[choice.address] = now + RETRY_S, why
+            elif choice.is_layer2 and not self.interfaces.links[device].hardware:
+                why = f"{name} does not use ARP. Set services: local in the pool"
                 self._failures[choice.address] = now + RETRY_S, why
             else:
                 targets[target] = choice
@@ -293,6 +320,7 @@ class AddressHolder:
         links = self.interfaces.links
         # An address is leaving if this host still holds it, although another node has been elected.
         used = [target for target, held in self.assigned.scope.held.items() if held.is_usable]
+        used += (place for address in choices for place in self._layer2_places(address)[:1])
         # An address is probed on the link where it belongs or, if it is leaving, on the link where it is.
         link_of = {target.interface.ip: links.get(target.device) for target in (*used, *targets)}
         local = [
@@ -310,7 +338,7 @@ class AddressHolder:
         }
         held, report = {target.interface.ip for target in used}, None
         try:
-            responses = self._prober.responses(devices, {link.hardware for link in links.values()} - {""})
+            responses = self._prober.responses(devices, self.interfaces.hardware)
             actions = self._claims.step(local, held, link_of.keys() - devices.keys(), responses, now)
             self._prober.send_probes(
                 actions.to_probe, {address: devices[address] for address in self._claims.outstanding}, held
@@ -337,15 +365,44 @@ class AddressHolder:
         self._log.update_all("conflict", self.conflict_watch.review(choices, now))
 
     def _apply(
-        self, desired: Mapping[DeviceAddress, Choice], leaving: Collection[Address], now: float
+        self,
+        scope: Iterable[Address],
+        desired: Mapping[DeviceAddress, Choice],
+        leaving: Collection[Address],
+        now: float,
     ) -> None:
-        """Makes the kernel hold the desired and leaving addresses, and records what it rejects."""
-        for address, error in self.assigned.apply(desired, leaving).items():
-            self._failures[address] = now + RETRY_S, f"the kernel rejected a change: {error.strerror}"
+        """
+        Makes the kernel hold the desired and leaving addresses, and records what it rejects.
+
+        An address whose mode has changed gets its new place before it loses the old one.
+        """
+        responding = {
+            choice.address: {target.device, *self.interfaces.with_arp(choice.other_devices)}
+            for target, choice in desired.items()
+            if choice.is_layer2
+        }
+        try:
+            self._responder.update(responding, now)
+        except OSError as error:
+            failure = now + RETRY_S, _NO_RESPONDER.format(error=error.strerror or error)
+            self._failures |= {key: failure for key in responding if key not in self._responder.devices}
+        on_interfaces = {target: choice for target, choice in desired.items() if not choice.is_layer2}
+        for address, rejection in self.assigned.apply(on_interfaces, leaving).items():
+            self._failures[address] = now + RETRY_S, f"the kernel rejected a change: {rejection.strerror}"
+        self._responder.update(
+            {key: () for key in scope if key not in responding and key not in leaving}, now
+        )
+        self._responder.renew(now)
 
     def _places(self, address: Address) -> list[DeviceAddress]:
         """Returns where the kernel holds an address."""
-        return [*self.assigned.known.places.get(address, ())]
+        return [*self.assigned.known.places.get(address, ()), *self._layer2_places(address)]
+
+    def _layer2_places(self, address: Address) -> list[DeviceAddress]:
+        """Returns where the responder holds an address, starting with the uplink."""
+        links, devices = self.interfaces.links, self._responder.devices.get(address, ())
+        ordered = sorted(devices, key=lambda device: (not links[device].is_default, device))
+        return [DeviceAddress(ip_interface(address), device) for device in ordered]
 
     def _log_withdrawals(self, before: Iterable[DeviceAddress], choices: Mapping[Address, Choice]) -> None:
         for place in before:

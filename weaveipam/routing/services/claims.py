@@ -1,5 +1,5 @@
 """
-Decides when this host adds or removes a `local` (layer 2) Service address. This module performs no I/O.
+Decides when this host adds or removes a layer 2 Service address. This module performs no I/O.
 
 The daemon's election determines which node *should* have an address. To avoid a duplicate IP, the elected
 node first uses ARP or NDP probes to check whether another host *does* have it. This module uses the following
@@ -73,7 +73,7 @@ class Actions(NamedTuple):
     hold: set[Address]
     """The addresses to add or renew."""
     leaving: set[Address]
-    """The addresses to keep without renewing them. Addresses in neither `hold` nor `leaving` are removed."""
+    """The addresses to keep during their handover. Addresses in neither `hold` nor `leaving` are removed."""
     reannounce: set[Address]
     """The addresses to announce again with gratuitous ARP, because a conflict over them has just ended."""
     due_at: float
@@ -143,10 +143,12 @@ class Claims:
         uncontested = self._probes.keys() - self.conflicts.keys()
         # A moving address stays until its overlap ends, and beyond that until the next node responds for it.
         overlaps = {address: until for address, until in self._leaving.items() if now < until}
+        # The responder renews all its addresses together, so the kernel would not end that wait.
+        waiting = {address for address, until in self._leaving.items() if now < until + LIFETIME_S}
         return Actions(
             to_probe,
             hold,
-            leaving=overlaps.keys() | (self._leaving.keys() & uncontested),
+            leaving=overlaps.keys() | (waiting & uncontested),
             reannounce=hold.intersection(held, reported, uncontested),
             due_at=min([math.inf, *overlaps.values(), *(probe.due_at for probe in self._probes.values())]),
         )

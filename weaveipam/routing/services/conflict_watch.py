@@ -1,5 +1,5 @@
 """
-Notices when another host starts to use a `local` (layer 2) Service address that this host already holds.
+Notices when another host starts to use a layer 2 Service address that this host already holds.
 
 As in RFC 5227, section 2.4, and RFC 4862, section 5.4.4, the host only listens: for ARP packets whose sender
 is the address, and for neighbour advertisements of it. So the cost does not depend on the number of

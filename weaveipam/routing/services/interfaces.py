@@ -12,17 +12,19 @@ from pyroute2.netlink.rtnl import RTM_GETLINK
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import Link, LinkState
 from weaveipam.routing.chains import POD_DEVICES
-from weaveipam.routing.model import TUNNEL_DEVICE, Address
+from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
 from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.services.packets import ETHERNET
-from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of
+from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of, on_link_routes
 
 CARRIER_S = 3.0
 """Seconds without a carrier before a link counts as down. TCP connections survive a shorter outage."""
 RECOVERY_S = 10.0
 """Seconds for which a recovered link has the lowest priority, so that a flapping link moves no addresses."""
 ROUTES_S = 30.0
-"""The maximum seconds between reads of the default routes. A read is costly, with a route for each node."""
+"""The maximum seconds between reads of the routes. A read is costly, with a route for each node."""
+LINK_ROUTES_MAX = 16
+"""The most on-link routes that a link reports."""
 IPVS_DEVICE = "kube-ipvs0"
 """The device on which kube-proxy puts all Service addresses in IPVS mode."""
 SKIPPED_DEVICE = "dummy-lb0"
@@ -54,6 +56,10 @@ class Interfaces:
         """
         The candidate links by index, excluding our own devices, pod interfaces, and bridge and bond ports.
         """
+        self.hardware: set[str] = set()
+        """The MAC addresses of all devices, because a bond can send with those of its ports."""
+        self._routes: dict[int, list[Prefix]] = {}
+        """The subnets of the on-link routes, by device index."""
         self.gateways: tuple[Address, ...] = ()
         """The gateways of the default routes."""
         self._default = 0
@@ -72,12 +78,22 @@ class Interfaces:
         return tuple(self.links[index].name for index in self._down_at)
 
     @property
+    def has_ipvs(self) -> bool:
+        """Whether kube-proxy runs in IPVS mode, in which it adds all Service addresses to the host."""
+        return IPVS_DEVICE in self.indices
+
+    @property
     def due_at(self) -> float:
         """The next time at which a timer changes the state of a link."""
         return min([math.inf, *self._recovered_at.values(), *self._down_at.values()])
 
+    def with_arp(self, names: Iterable[str]) -> list[int]:
+        """Returns the indexes of those of the named links that exist and use ARP."""
+        indexes = (self.indices.get(name, 0) for name in names)
+        return [index for index in indexes if index in self.links and self.links[index].hardware]
+
     def forget_routes(self) -> None:
-        """Makes the next `read` reload the default routes."""
+        """Makes the next `read` reload the routes."""
         self._routes_read_at = -math.inf
 
     def read(self, own: Iterable[DeviceAddress], now: float) -> None:
@@ -91,26 +107,36 @@ class Interfaces:
             hops, self._routes_read_at = list(_default_hops(self._netlink)), now
             self.gateways = tuple(dict.fromkeys(gateway for _, gateway in hops if gateway is not None))
             self._default = hops[0][0] if hops else self._default
+            self._routes = {}
+            for device, subnet in on_link_routes(self._netlink):
+                self._routes.setdefault(device, []).append(subnet)
         addresses: dict[int, list[Interface]] = {}
         for assigned in own:
             addresses.setdefault(assigned.device, []).append(assigned.interface)
-        indices, links = {}, {}
+        indices, links, macs = {}, {}, set()
         for entry in self._netlink.read(Request(RTM_GETLINK, {})):
             kind, index, flags = _IFINFO.unpack_from(entry)
             values = attributes(entry, _IFINFO.size)
             name = values[_NAME].rstrip(b"\0").decode(errors="replace")
             indices[name] = index
             hardware = values[_HARDWARE].hex(":") if kind == ETHERNET and not flags & _NO_ARP else ""
+            macs.add(hardware)
             link = Link(name, tuple(addresses.get(index, ())), hardware, is_default=index == self._default)
             is_port_or_pod = _MASTER in values or name.startswith(_POD_INTERFACE_PREFIXES)
             is_ours = name in {TUNNEL_DEVICE, IPVS_DEVICE, SKIPPED_DEVICE, self._config.service_device}
             if not is_ours and (link.networks or (not is_port_or_pod and (hardware or link.addresses))):
-                links[index] = self._with_state(link, index, flags, now)
-        self.indices, self.links = indices, links
+                links[index] = self._with_state(self._with_routes(link, index), index, flags, now)
+        self.indices, self.links, self.hardware = indices, links, macs - {""}
         self._recovered_at = {
             index: at for index, at in self._recovered_at.items() if index in links and now < at
         }
         self._down_at = {index: at for index, at in self._down_at.items() if index in links}
+
+    def _with_routes(self, link: Link, index: int) -> Link:
+        """Returns the link with the on-link routes that do not follow from its addresses."""
+        subnets = dict.fromkeys(self._routes.get(index, ()) if link.hardware else ())
+        routes = [subnet for subnet in subnets if not subnet.is_link_local and subnet not in link.networks]
+        return link._replace(routes=tuple(routes[:LINK_ROUTES_MAX]))
 
     def _with_state(self, link: Link, index: int, flags: int, now: float) -> Link:
         """Returns the link with its state, which is debounced with `CARRIER_S` and `RECOVERY_S`."""
@@ -122,10 +148,11 @@ class Interfaces:
             # Linux and network managers remove the addresses of such a link. Remember them, because the link
             # still belongs to the same segment.
             addresses = tuple(dict.fromkeys((*before.addresses, *link.addresses)))
+            link = link._replace(addresses=addresses, routes=before.routes)
             if flags & _UP and index in self.links and before.state != "down" and now < down_at:
                 self._down_at[index] = down_at
-                return link._replace(state=before.state, addresses=addresses)
-            return link._replace(state="down", addresses=addresses)
+                return link._replace(state=before.state)
+            return link._replace(state="down")
         if before.state == "down":
             self._recovered_at[index] = now + RECOVERY_S
         state: LinkState = "recovering" if now < self._recovered_at.get(index, now) else "up"

@@ -35,7 +35,7 @@ from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder
 from weaveipam.routing.services.calico import Detection, detections_in
-from weaveipam.routing.services.choice import Choices, next_since, targets_in
+from weaveipam.routing.services.choice import Choice, Choices, next_since, targets_in
 from weaveipam.routing.services.handover import Handovers
 from weaveipam.routing.services.node_probe import NodeProbes, Target
 from weaveipam.routing.services.probe_sockets import open_prober
@@ -62,7 +62,7 @@ class Announcer:
         client: The client for the local daemon.
         log: Receives changes and failures.
         update_routes: Called when `exported` has changed, so that the routes are reconciled.
-        update_rules: Called when `ports` or `moved` has changed, so that the firewall rules are updated.
+        update_rules: Called when `ports`, `own` or `moved` has changed, to update the firewall rules.
     """
 
     def __init__(
@@ -97,10 +97,12 @@ class Announcer:
         """The prefixes of this node's `remote` (BGP) addresses. Empty unless `export_table` is set."""
         self.ports: ServicePorts | None = None
         """
-        The open ports of every Service address, or None if they are not known yet.
+        The open ports of every Service address that needs a port filter, or None if they are not known yet.
 
         This includes the addresses on other nodes, so that a failover needs no new firewall rule.
         """
+        self.own: frozenset[Address] = frozenset()
+        """The host's own addresses."""
         self.applied_ports: ServicePorts = {}
         """
         The last `ports` that the firewall thread applied or tried to apply.
@@ -122,6 +124,10 @@ class Announcer:
     def calico(self) -> list[Detection]:
         """Calico's autodetection settings for this host, as the daemon last reported them."""
         return detections_in(self._response)
+
+    def choices(self) -> dict[Address, Choice]:
+        """Returns the latest choice for each Service address. Safe to call from any thread."""
+        return dict(self._choices.by_address)
 
     def start(self) -> None:
         """
@@ -245,28 +251,38 @@ class Announcer:
         if (moved := self._handovers.previous(moving, held, now)) != self.moved:
             self.moved = moved
             self._update_rules()
-        if self._update_ports() or self.ports is None:
+        if self._update_ports(holder) or self.ports is None:
             self._publish_ports(holder)
-        # Hold back new addresses until the firewall thread has installed their rules.
-        without_rules = _missing(self.ports or {}, self.applied_ports) | _missing(
-            self.moved, self.applied_moved
-        )
-        held_back = {
-            address: choices[address]._replace(here=False, node=None)
-            for address in without_rules
-            if address not in held
-        }
+        held_back = self._hold_back(holder)
         changed = {*self._changed, *held_back}
+        # The port filter of an address that becomes `layer2` ends once the address has left its interface.
+        switching = [
+            address
+            for address in self._changed
+            if address in holder.assigned.known.places and address in choices and choices[address].is_layer2
+        ]
         due_at = holder.reconcile(ChainMap(held_back, choices), changed, now, self.calico)
-        self._changed = set(held_back)
+        self._changed = {*held_back, *switching}
         return min(due_at, now + _RULES_POLL_S) if held_back else due_at
 
-    def _update_ports(self) -> bool:
+    def _hold_back(self, holder: AddressHolder) -> dict[Address, Choice]:
+        """Returns interim choices for the addresses whose rules the firewall thread has not installed yet."""
+        choices, held, interim = self._choices.by_address, holder.held(), {}
+        without_filter = _missing(self.ports or {}, self.applied_ports)
+        for address in without_filter | _missing(self.moved, self.applied_moved):
+            if address not in held:
+                interim[address] = choices[address]._replace(here=False, node=None)
+            elif address in without_filter and address not in holder.assigned.known.places:
+                # The mode is changing from `layer2`, so the responder keeps the address meanwhile.
+                interim[address] = choices[address]._replace(is_layer2=True, is_remote=False)
+        return interim
+
+    def _update_ports(self, holder: AddressHolder) -> bool:
         """Applies the changed choices to `_all_ports`, and returns whether that has changed anything."""
         has_changed = False
         for address in self._changed:
             choice = self._choices.by_address.get(address)
-            ports = choice.ports if choice else None
+            ports = choice.ports if choice and holder.is_exposed(choice) else None
             has_changed |= ports != self._all_ports.get(address)
             if ports is None:
                 self._all_ports.pop(address, None)
@@ -285,14 +301,18 @@ class Announcer:
 
     def _read_profile(self, holder: AddressHolder) -> NodeProfile:
         """Reads the kernel's links and, when due, its addresses. Returns the profile for the daemon."""
-        now, own = time.monotonic(), holder.assigned.own
+        now, had_ipvs = time.monotonic(), holder.interfaces.has_ipvs
         reads_addresses = now >= self._read_due_at
         profile = holder.read_profile(now, reads_addresses=reads_addresses)
         if reads_addresses:
             self._read_at = now
         # The host can acquire a Service address as its own while the daemon is down.
-        if self.ports is not None and holder.assigned.own != own:
+        own, self.own = self.own, holder.assigned.own
+        if self.ports is not None and self.own != own:
             self._publish_ports(holder)
+            self._update_rules()
+        if holder.interfaces.has_ipvs != had_ipvs:
+            self._changed.update(self._choices.by_address)
         if self._config.export_table is not None and self.exported is not holder.assigned.remote_prefixes():
             before, self.exported = self.exported, holder.assigned.remote_prefixes()
             if self.exported != before:

@@ -1,0 +1,352 @@
+"""`layer2` addresses in a real kernel."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from ipaddress import ip_address, ip_network
+
+import pytest
+
+from simulations.testbeds.hosts.namespaces import ping, veth
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from support.holding import V4, V6, Node, ip, local
+from support.patience import PATIENCE_S
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing.cleanup import undo_kernel
+from weaveipam.routing.nft_netlink import generation
+from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
+from weaveipam.routing.services.gratuitous_arp import announce_addresses
+from weaveipam.routing.services.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
+from weaveipam.routing.services.probe_sockets import ProbeSockets
+from weaveipam.routing.services.responder import read_responding
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.slow,
+    pytest.mark.skipif(not shutil.which("nft"), reason="nft is missing: apt-get install nftables"),
+]
+both_families = pytest.mark.parametrize("address", [V4, V6])
+
+OWN = {V4: "172.30.0.1", V6: "fd30::1"}
+
+
+def layer2(address: str, *, probes: bool = False) -> Choice:
+    """A `layer2` address for this node."""
+    return local(address, probes=probes)._replace(is_layer2=True)
+
+
+def run(namespace: str, *words: str) -> str:
+    """The output of a command on a host."""
+    return subprocess.check_output(["ip", "netns", "exec", namespace, *words], text=True)
+
+
+def hardware_of(namespace: str) -> str:
+    """The MAC address of a host."""
+    return str(ip(namespace, "link show eth0")[0]["address"])
+
+
+def responders(client: str, address: str, frame: bytes = b"") -> set[str]:
+    """The MAC addresses that respond to a probe, or to `frame`, before the node responds for itself."""
+    target, own = ip_address(address), ip_address(OWN[address])
+
+    def ask() -> set[str]:
+        responses: list[tuple[object, str]] = []
+        with closing(ProbeSockets("eth0", target.version)) as sockets:
+            if frame:
+                with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
+                    raw.sendto(frame, ("eth0", 0))
+            else:
+                sockets.probe_segment(target)
+            while own not in dict(responses):
+                sockets.probe_segment(own)
+                time.sleep(0.02)
+                responses += sockets.responses()
+        return {hardware for claimed, hardware in responses if claimed == target}
+
+    return within(client, ask)
+
+
+@pytest.fixture
+def node(host: str) -> Iterator[Node]:
+    """A node that forwards, with the sysctls of kube-proxy's `strictARP`."""
+    for name in ("ipv4.ip_forward", "ipv6.conf.all.forwarding", "ipv4.conf.all.arp_ignore"):
+        set_sysctl(host, f"net.{name}", "1")
+    with closing(Node(host)) as made:
+        yield made
+
+
+@pytest.fixture
+def client(segments: Segments, host: str) -> str:
+    """A host on the node's segment."""
+    made = segments.add("client", 0, 100)
+    assert ping(host, "fd30::100", PATIENCE_S) is not None
+    return made
+
+
+@both_families
+def test_pings_are_answered(node: Node, client: str, address: str) -> None:
+    """A client and the node itself can ping the address, although no interface has it."""
+    node.reconcile(layer2(address))
+
+    assert ping(client, address, PATIENCE_S) is not None
+    assert ping(node.namespace, address, PATIENCE_S) is not None
+    assert address not in run(node.namespace, "ip", "address")
+    assert {hardware_of(node.namespace)} == responders(client, address)
+
+    node.reconcile()
+
+    assert not responders(client, address)
+    assert not run(node.namespace, "sh", "-c", "nft list ruleset; ip neighbour show proxy")
+
+
+@both_families
+def test_a_cache_entry_is_replaced_and_confirmed(node: Node, client: str, address: str) -> None:
+    """A client accepts the announcement, and the response to its unicast probe."""
+    hardware = hardware_of(node.namespace)
+    ip(client, f"neighbour add {address} lladdr 02:00:00:00:00:01 dev eth0 nud stale")
+    node.until(lambda: ip(client, f"neighbour show {address}")[0]["lladdr"] == hardware, layer2(address))
+
+    ip(client, f"neighbour change {address} lladdr {hardware} dev eth0 nud probe")
+
+    node.until(lambda: ip(client, f"neighbour show {address}")[0]["state"] == ["REACHABLE"], layer2(address))
+
+
+def test_duplicate_address_detection_fails(node: Node, client: str) -> None:
+    """Another host's kernel does not take the address."""
+    node.reconcile(layer2(V6))
+
+    ip(client, f"address add {V6}/64 dev eth0")
+
+    node.until(lambda: "dadfailed" in run(client, "ip", "address"), layer2(V6))
+
+
+@both_families
+def test_only_translated_packets_pass(node: Node, client: str, address: str) -> None:
+    """A packet for another port neither reaches the host, nor is forwarded or redirected."""
+    dnat = f"dnat {'ip6' if address == V6 else 'ip'} to {OWN[address]}"
+    rules = f"""table inet proxy {{
+        chain services {{ type nat hook prerouting priority -100; udp dport 53 {dnat}; }}
+        chain onward {{ type filter hook forward priority 0; counter; }}
+    }}"""
+    run(node.namespace, "nft", rules)
+    node.reconcile(layer2(address))
+
+    def udp() -> socket.socket:
+        return socket.socket(socket.AF_INET6 if address == V6 else socket.AF_INET, socket.SOCK_DGRAM)
+
+    with (
+        within(node.namespace, udp) as other,
+        within(node.namespace, udp) as served,
+        within(client, udp) as sender,
+    ):
+        for server, port in ((other, 123), (served, 53)):
+            server.bind(("", port))
+            sender.sendto(b"!", (address, port))
+        served.settimeout(PATIENCE_S)
+        assert b"!" == served.recv(9)
+        with pytest.raises(BlockingIOError):
+            other.recv(9, socket.MSG_DONTWAIT)
+    assert "packets 0 " in run(node.namespace, "nft", "list chain inet proxy onward")
+
+
+@both_families
+def test_an_address_that_ipvs_has_bound_is_delivered(node: Node, client: str, address: str) -> None:
+    """Packets reach the input hook, where IPVS takes them, so the address needs the port filter."""
+    node.reconcile(layer2(address))
+    assert not node.holder.is_exposed(layer2(address))
+    ip(node.namespace, "link add kube-ipvs0 type bridge")
+    ip(node.namespace, f"address add {address} dev kube-ipvs0" + " nodad" * (address == V6))
+    node.reconcile(layer2(address))
+
+    assert node.holder.is_exposed(layer2(address))
+    with pytest.raises(ConnectionRefusedError):
+        within(client, lambda: socket.create_connection((address, 9), PATIENCE_S))
+
+
+@pytest.mark.parametrize(("tag", "count"), [("", 1), ("8100a000", 1), ("81000007", 0), ("88a80007", 0)])
+def test_other_vlans_get_no_response(node: Node, client: str, tag: str, count: int) -> None:
+    """A request in another VLAN is ignored, but one whose tag only has a priority is not."""
+    node.reconcile(layer2(V4))
+    sender = bytes.fromhex(hardware_of(client).replace(":", ""))
+    request = ARP_PACKET.pack(ETHERNET, IP, 6, 4, REQUEST, sender, bytes(4), bytes(6), ip_address(V4).packed)
+
+    assert count == len(
+        responders(client, V4, BROADCAST + sender + bytes.fromhex(tag) + ARP.to_bytes(2) + request)
+    )
+
+
+def test_a_new_process_takes_over(node: Node, client: str) -> None:
+    """The kernel responds without a process, and the next process finds the addresses and can remove them."""
+    node.reconcile(layer2(V4), layer2(V6))
+    node.close()
+    assert responders(client, V4) == responders(client, V6) != set()
+    assert "ff02::1:ff00:200" in run(node.namespace, "ip", "maddress")
+
+    with closing(Node(node.namespace)) as successor:
+        assert {V4, V6} == set(map(str, successor.read_profile().held))
+        successor.reconcile(layer2(V4))
+
+    assert (1, 0) == (len(responders(client, V4)), len(responders(client, V6)))
+    assert ["removed the nftables tables weaveipam"] == within(
+        node.namespace, lambda: [*undo_kernel(RoutesConfig())]
+    )
+    assert not run(node.namespace, "sh", "-c", "nft list ruleset; ip neighbour show proxy")
+
+
+def test_the_lease_expires(node: Node, client: str) -> None:
+    """Only a response of the daemon extends the lease, and a new process revives no expired address."""
+    set_sysctl(node.namespace, "net.ipv6.conf.all.proxy_ndp", "1")
+    choices = layer2(V4), layer2(V6)
+    for now in (0, 50, 100):
+        node.reconcile(*choices, now=now)
+    run(node.namespace, "nft", "flush ruleset")
+    assert node.read_profile(100 + LIFETIME_S - 0.2).held
+
+    while within(node.namespace, read_responding):
+        time.sleep(0.05)
+
+    assert V4 in run(node.namespace, "nft", "list ruleset")
+    assert not responders(client, V4) | responders(client, V6)
+    with closing(Node(node.namespace)) as successor:
+        assert not successor.read_profile().held
+    assert not node.read_profile(100 + LIFETIME_S).held
+    assert not run(node.namespace, "nft", "list ruleset")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "nft flush ruleset",
+        "nft flush table netdev weaveipam",
+        "nft delete table inet weaveipam",
+        "ip link set eth0 address 02:00:00:00:00:07",
+        "ip neighbour flush proxy dev eth0",
+    ],
+)
+def test_foreign_changes_are_repaired(node: Node, client: str, change: str) -> None:
+    """The addresses work again before the daemon hears of anything, so they stay on this node."""
+    node.reconcile(layer2(V4), layer2(V6))
+    held = node.read_profile().held
+
+    run(node.namespace, *change.split())
+
+    assert held == node.read_profile().held
+    assert "ff02::1:ff00:200" in run(node.namespace, "ip", "maddress")
+    for address in (V4, V6):
+        assert {hardware_of(node.namespace)} == responders(client, address)
+        assert ping(client, address, PATIENCE_S) is not None
+
+
+def test_the_rules_do_not_depend_on_the_addresses(node: Node) -> None:
+    """Thousands of addresses change no rule, and do not make the firewall thread check its chains."""
+    choices = [
+        layer2(str(ip_address(first) + n)) for n in range(2000) for first in ("198.18.0.1", "fd30::1:0")
+    ]
+    node.reconcile(*choices[:2])
+    listing = "nft", "--terse", "--handle", "list ruleset"
+    before = run(node.namespace, *listing), within(node.namespace, generation)
+
+    node.reconcile(*choices, now=10)
+    node.reconcile(*choices[1:], now=20)
+
+    assert before == (run(node.namespace, *listing), within(node.namespace, generation))
+    assert {choice.address for choice in choices[1:]} == within(node.namespace, read_responding).keys()
+
+
+@both_families
+def test_a_handover(segments: Segments, node: Node, address: str) -> None:
+    """Each of two nodes recognizes the other, and the first keeps the address until the second has it."""
+    choice = layer2(address, probes=True)
+    moved = choice._replace(here=False, node="other", device=None)
+    node.until(lambda: node.holder.local, choice)
+    with closing(Node(segments.add("other", 0, 2))) as other:
+        other.until(lambda: other.read_profile().conflicts, choice)
+        assert [hardware_of(node.namespace)] == [*other.read_profile().conflicts.values()]
+        other.take(choice, now=time.monotonic())
+
+        node.until(lambda: not node.holder.local, moved)
+
+        assert [hardware_of(other.namespace)] == [*node.read_profile().conflicts.values()]
+        for each in (node, other):
+            each.reconcile()  # ends the probes
+
+
+def test_a_lost_address_ends_without_a_successor(node: Node) -> None:
+    """An address that the next node never takes does not live on through the lease of the others."""
+    kept, moved = layer2(V6), layer2(V4)._replace(here=False, node="other", device=None)
+    node.reconcile(kept, layer2(V4))
+    for now in range(0, LIFETIME_S, 10):
+        node.reconcile(kept, moved, now=now)
+    assert moved.address in node.holder.local
+
+    node.reconcile(kept, moved, now=LIFETIME_S + OVERLAP_S)
+
+    assert [kept.address] == [*within(node.namespace, read_responding)]
+    node.reconcile()  # ends the probes
+
+
+@both_families
+def test_a_conflict_is_heard_behind_a_firewall(node: Node, client: str, address: str) -> None:
+    """Another host's announcement is noticed, even if a firewall drops all packets from the address."""
+    run(
+        node.namespace,
+        "nft",
+        "table inet host { chain incoming { type filter hook prerouting priority 0; drop; }; }",
+    )
+    node.until(lambda: node.holder.local, layer2(address, probes=True))
+
+    within(client, lambda: announce_addresses(socket.if_nametoindex("eth0"), [ip_address(address)]))
+
+    node.until(lambda: node.holder.listen(time.monotonic()), layer2(address, probes=True))
+
+
+@both_families
+def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
+    """The node holds the address throughout, so it is not probed again and cannot move."""
+    node.reconcile(local(address))
+    for choice in (layer2(address, probes=True), local(address, probes=True)):
+        node.reconcile(choice)
+
+        assert {choice.address} == node.read_profile().held
+        assert bool(within(node.namespace, read_responding)) == choice.is_layer2 != bool(node.held())
+
+
+@pytest.mark.parametrize("subnet", ["203.0.113.0/24", "2001:db8:d::/64"])
+def test_a_vlan_without_an_address(segments: Segments, node: Node, subnet: str) -> None:
+    """A link reports its on-link route, and serves as one of the other devices until it is deleted."""
+    network, visitor = ip_network(subnet), segments.add_pod().rpartition("/")[2]
+    veth(node.namespace, "public", visitor, "eth0")
+    ip(visitor, "link set eth0 up")
+    ip(visitor, f"address add {network[9]}/{network.prefixlen} dev eth0" + " nodad" * (":" in subnet))
+    ip(node.namespace, "link set public up")
+    ip(node.namespace, f"route add {subnet} dev public")
+    choice = layer2(str(network[200]))._replace(other_devices=("public",))
+
+    node.until(lambda: ping(visitor, str(choice.address), 1) is not None, choice)
+    assert [(), (network,)] == [link.routes for link in node.read_profile().links]
+
+    ip(node.namespace, "link del public")
+    node.reconcile(choice, now=time.monotonic())
+    assert [1] == [len(devices) for devices in within(node.namespace, read_responding).values()]
+
+
+def test_a_kernel_that_rejects_the_rules(node: Node) -> None:
+    """The node leaves the address to others, and names the alternative. Here, `nft` owns the table's name."""
+    command = ["ip", "netns", "exec", node.namespace, "nft", "--interactive"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0) as owner:
+        assert owner.stdin is not None
+        owner.stdin.write(b"add table netdev weaveipam { flags owner; }\n")
+        node.until(lambda: run(node.namespace, "nft", "list tables"))
+
+        node.reconcile(layer2(V4))
+
+    profile = node.read_profile()
+    assert not profile.held
+    assert "services: local" in profile.failures[ip_address(V4)]

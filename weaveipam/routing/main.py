@@ -104,7 +104,9 @@ class RoutesLoop:
         self._route_rounds = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
         self._pods = PodRoutes(config.socket, log)
-        self._inspector = HostInspector(config, log, self._repair, lambda: [*findings(), *self._findings()])
+        self._inspector = HostInspector(
+            config, log, self._repair, lambda: [*findings(), *self._findings()], self._announcer.choices
+        )
         self._ended = False
 
     def _findings(self) -> list[Report]:
@@ -282,7 +284,7 @@ class RoutesLoop:
             self._rules_due.clear()
             with self._rule_rounds.track_round():
                 inputs, services, moved = self._firewall_inputs, self._announcer.ports, self._announcer.moved
-                firewall.reconcile(inputs._replace(services=services, moved=moved))
+                firewall.reconcile(inputs._replace(services=services, moved=moved, own=self._announcer.own))
             self._announcer.applied_ports, self._announcer.applied_moved = services or {}, moved
             if inputs != self._applied_inputs:
                 self._applied_inputs = inputs

@@ -37,7 +37,7 @@ def routed(**changes: Any) -> dict[str, Any]:
         {},
         {"strict": ["eth0.7"]},
         {"strict": ["eth0.7"], "uses_borrowed_addresses": True, "paths": [NEAR]},
-        {"strict_service_devices": ["eth1"]},
+        {"rp_filter_remedies": {"eth1": 2}},
         {"rp_filter_drops": 9},
         {"connections": 900, "connections_max": 1000},
         {"connections": 900, "connections_max": 0},
@@ -65,7 +65,7 @@ def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
         (routed(protocol=3), "route-overridden", "ip route del 10.32.1.0/24 proto 3"),
         (routed(is_blocked=True), "route-overridden", "are refused"),
         (
-            {"strict_service_devices": ["eth1.7"], "rp_filter_drops": 9},
+            {"rp_filter_remedies": {"eth1.7": 2}, "rp_filter_drops": 9},
             "reverse-path-strict",
             "eth1/7.rp_filter=2",
         ),

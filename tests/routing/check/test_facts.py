@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from contextlib import closing
 from dataclasses import replace
+from ipaddress import ip_address
 
 import pytest
 
@@ -13,10 +14,12 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing.chains import Port
 from weaveipam.routing.check.diagnosis import diagnose, packets
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.owners import read
+from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.underlay import SERVICE_METRIC
 
 pytestmark = [
@@ -50,6 +53,18 @@ HEALTHY = """
 """
 IPVS = "ip link add kube-ipvs0 type bridge; ip address add 172.30.0.200/32 dev kube-ipvs0"
 ANNOUNCE = f"ip address add 172.30.0.200/32 metric {SERVICE_METRIC} valid_lft 600 preferred_lft 0 dev"
+STRICT_IPVS = f"{IPVS}; {ANNOUNCE} eth0; sysctl -qw net.ipv4.conf.all.arp_ignore=1"
+NO_INPUT = "iptables -A INPUT -p tcp -j DROP"
+OPEN_INPUT = "iptables -I INPUT -d 172.30.0.200 -p tcp --dport 80 -j ACCEPT"
+WEB = Choice(
+    ip_address("172.30.0.200"),
+    "a/web",
+    is_remote=False,
+    here=True,
+    device="eth0",
+    ports=frozenset({Port("tcp", 80)}),
+)
+FAR = WEB._replace(address=ip_address("172.30.0.201"), is_remote=True)
 POD_SOURCES = "iptables -P FORWARD DROP; iptables -A FORWARD -s 10.32.0.0/16 -j ACCEPT"
 NODE_SOURCES = "iptables -A FORWARD -s 172.30.0.0/28 -j ACCEPT"
 NFT_POD_SOURCES = (
@@ -63,11 +78,15 @@ CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOU
     ("change", "expected"),
     [
         ("true", ""),
-        (IPVS, ""),
+        (IPVS, "ipvs-without-strict-arp: strictARP"),
         (f"{ANNOUNCE} eth0", ""),
         (f"{IPVS}; {ANNOUNCE} eth0", "ipvs-without-strict-arp: strictARP"),
-        (f"{IPVS}; {ANNOUNCE} eth0; sysctl -qw net.ipv4.conf.all.arp_ignore=1", ""),
-        (f"{IPVS}; ip link add kube-lb0 type bridge; {ANNOUNCE} kube-lb0", ""),
+        (STRICT_IPVS, ""),
+        (IPVS.replace(".200", ".201"), ""),
+        (f"{ANNOUNCE} eth0; {NO_INPUT}", ""),
+        (f"{STRICT_IPVS}; {NO_INPUT}", f"firewall-drops-services: {OPEN_INPUT}"),
+        (f"{STRICT_IPVS}; {NO_INPUT}; {OPEN_INPUT}", ""),
+        (f"{STRICT_IPVS}; {NFT_POD_SOURCES}", ""),
         ("sysctl -qw net.ipv4.conf.all.rp_filter=0", "reverse-path-strict: eth0"),
         ("sysctl -qw net.ipv4.conf.weaveipam0.forwarding=0", "forwarding-off: weaveipam0"),
         ("ip route add 10.32.2.0/24 dev eth0", "route-overridden: ip route del 10.32.2.0/24 proto 3"),
@@ -93,7 +112,9 @@ def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> No
 
     def findings() -> list[tuple[str, str]]:
         subprocess.run(["sh", "-ec", HEALTHY + change], check=True)
-        facts = read_facts(RoutesConfig(), VIEW, VIEW.pools[0].prefixes, 1450)
+        facts = read_facts(
+            RoutesConfig(), VIEW, VIEW.pools[0].prefixes, 1450, {WEB.address: WEB, FAR.address: FAR}
+        )
         facts = replace(facts, drops=read_drops(Nftables(), packets(facts), force_reload=True))
         return [(report.event, str(report.fields)) for report in diagnose(facts)]
 

@@ -67,6 +67,19 @@ def for_services(drop: Drop) -> str:
     return _nft(drop, "ct status dnat")
 
 
+def for_service_port(drop: Drop, packet: Packet) -> str:
+    """Returns the command that opens the port of a dropped packet, at its destination address only."""
+    address, protocol, port = packet.destination, packet.protocol, packet.port
+    if drop.manager == "firewalld":
+        rule = f"rule family=ipv{address.version} destination address={address} port port={port}"
+        return _firewalld(f"--add-rich-rule='{rule} protocol={protocol} accept'")
+    if drop.manager == "ufw":
+        return f"ufw allow in to {address} port {port} proto {protocol}"
+    if drop.is_iptables:
+        return _iptables(drop, packet.hook, f"-d {address} -p {protocol} --dport {port}")
+    return _nft(drop, f"{_FAMILIES[address.version]} daddr {address} {protocol} dport {port}")
+
+
 def for_tunnel(drop: Drop, packet: Packet) -> str:
     """Returns the command that opens the UDP port of a dropped tunnel packet."""
     if drop.manager == "firewalld" and packet.hook == "input":

@@ -12,11 +12,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.chains import POD_DEVICES
-from weaveipam.routing.check.allow_rules import NODES, Drop, for_gossip, for_pods, for_services, for_tunnel
+from weaveipam.routing.chains import POD_DEVICES, Port
+from weaveipam.routing.check.allow_rules import (
+    NODES,
+    Drop,
+    for_gossip,
+    for_pods,
+    for_service_port,
+    for_services,
+    for_tunnel,
+)
 from weaveipam.routing.check.verdicts import Device, Packet
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
@@ -31,6 +39,7 @@ Their routes are not reported, because they may be the ones that other nodes pub
 """
 _POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
 """A fictitious pod interface for the test packets."""
+_PROTOCOLS: Final = "tcp", "udp"
 _POD_PORT = 49732
 """An arbitrary port, for which no firewall is expected to have a rule."""
 FAR_CLIENTS: Mapping[int, Address] = {4: ip_address("192.0.0.8"), 6: ip_address("2001:2::8")}
@@ -90,6 +99,14 @@ class Duplicate(NamedTuple):
     """The MAC address of the other host."""
 
 
+class ServicePort(NamedTuple):
+    """A port of a Service address on this host, with the device on which its clients arrive."""
+
+    address: Address
+    port: Port
+    device: Device
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
     """The observed network state of a host."""
@@ -113,16 +130,16 @@ class Facts:
     """The devices on these paths that have IPv4 forwarding disabled, although the host has it enabled."""
     strict: Collection[str] = ()
     """The devices on these paths that have a strict reverse path filter."""
-    strict_service_devices: Collection[str] = ()
-    """The devices that have Service addresses and a strict reverse path filter, but not the default route."""
+    rp_filter_remedies: Mapping[str, int] = field(default_factory=dict)
+    """
+    The value that `rp_filter` needs on each device where it drops the packets of a Service's routed clients.
+    """
     announced: Mapping[Address, Device] = field(default_factory=dict)
     """A sample of this node's Service addresses, each with the device on which its clients arrive."""
+    ipvs_ports: Sequence[ServicePort] = ()
+    """A sample of the ports of this node's Services in IPVS mode, in which clients pass the input hook."""
     ipvs_answers_arp: bool = False
-    """
-    Whether kube-proxy's IPVS device would respond to ARP for a Service address that this node announces.
-
-    The device has the address on every node, so the node would respond even if it were not elected.
-    """
+    """Whether kube-proxy's IPVS device makes this node respond to ARP even where it is not elected."""
     rp_filter_drops: int = 0
     """The number of packets that reverse path filters have dropped since the host booted."""
     connections: int = 0
@@ -166,7 +183,12 @@ def diagnose(facts: Facts) -> list[Report]:
 def packets(facts: Facts) -> list[Packet]:
     """Returns test packets that this host's firewalls must allow."""
     pairs = (*_pod_packets(facts), *_node_packets(facts))
-    groups = (*(pair for _, pair in pairs), *_client_packets(facts), *_gossip_packets(facts))
+    groups = (
+        *(pair for _, pair in pairs),
+        *_client_packets(facts),
+        *_ipvs_packets(facts),
+        *_gossip_packets(facts),
+    )
     return [*(packet for group in groups for packet in group), *_tunnel_packets(facts)]
 
 
@@ -208,6 +230,8 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
     reported only if all are dropped, because a firewall may admit only some clients on purpose.
     """
     largest = sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]
+    if facts.ipvs_ports:
+        return
     for address, device in facts.announced.items():
         yield [
             Packet("forward", client, prefix[-1], "tcp", _POD_PORT, device, _POD, is_dnat=True)
@@ -215,6 +239,15 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
             for prefix in largest
             if prefix.version == address.version
         ]
+
+
+def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
+    """Yields groups like `_client_packets`, but for IPVS, which takes packets after the input hook."""
+    for address, port, device in facts.ipvs_ports:
+        for protocol in _PROTOCOLS:
+            if protocol == port.protocol:
+                clients = address, FAR_CLIENTS[address.version]
+                yield [Packet("input", client, address, protocol, port.number, device) for client in clients]
 
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:
@@ -278,12 +311,14 @@ def _check_routed_clients(facts: Facts) -> Iterator[Report]:
     # If the filters have dropped nothing, all clients may be on the local segment.
     if not facts.rp_filter_drops:
         return
-    for device in sorted(facts.strict_service_devices):
+    for device, value in sorted(facts.rp_filter_remedies.items()):
+        settings = f"net.ipv4.conf.{device.replace('.', '/')}.rp_filter={value}"
+        if not value:
+            settings += " net.ipv4.conf.all.rp_filter=0"
         why = (
             f"Services have addresses on {device}, but the default route uses another device. So the strict "
             "reverse path filter drops the packets of clients behind a router. Loosen it on all nodes with "
-            f"that network, also in /etc/sysctl.d: sysctl -w net.ipv4.conf.{device.replace('.', '/')}"
-            ".rp_filter=2"
+            f"that network, also in /etc/sysctl.d: sysctl -w {settings}"
         )
         yield Report.warning("reverse-path-strict", why=why)
 
@@ -406,6 +441,15 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
 
 
 def _check_service_firewall(facts: Facts) -> Iterator[Report]:
+    for group in _ipvs_packets(facts):
+        if facts.drops.keys() >= set(group):
+            packet, drop = group[0], facts.drops[group[0]]
+            why = (
+                f"{drop.place} drops packets to port {packet.port}/{packet.protocol} of the Service address "
+                f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
+                f"Let them pass on all nodes: {for_service_port(drop, packet)}"
+            )
+            yield Report.warning("firewall-drops-services", why=why)
     for group in _client_packets(facts):
         if group and facts.drops.keys() >= set(group):
             drop = facts.drops[group[0]]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import socket
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address, ip_network
 from pathlib import Path
@@ -15,7 +15,14 @@ from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_GETROUTE
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.allow_rules import Drop
-from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, RouteLookup
+from weaveipam.routing.check.diagnosis import (
+    FAR_CLIENTS,
+    NODES_MAX,
+    Facts,
+    PathToAddress,
+    RouteLookup,
+    ServicePort,
+)
 from weaveipam.routing.check.iptables_rules import FilterTable
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.verdicts import Device, Packet
@@ -23,12 +30,16 @@ from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, in_use
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import FAMILIES, Netlink, Request
 from weaveipam.routing.services.addresses import HostAddresses, read_host_addresses
-from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE
+from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.services.interfaces import IPVS_DEVICE
+from weaveipam.routing.services.responder import read_responding
 from weaveipam.routing.underlay import read_link
 from weaveipam.routing.uplinks import next_hops
 
 PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
+PORTS_MAX = 32
+"""The most Service ports whose packets are traced through the firewalls."""
 _SYSCTLS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
 _FIB_MATCH = {4: 0x3000, 6: 0x2000}
@@ -49,11 +60,13 @@ _ATTEMPTS = 3
 """How many times to try reading the nftables rules. A read fails if the rules change while it runs."""
 
 
-def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int) -> Facts:
+def read_facts(
+    config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int, choices: Mapping[Address, Choice]
+) -> Facts:
     """
     Returns all facts except the gossip ports, firewall drops and duplicate addresses.
 
-    `prefixes` are the routed prefixes, and `mtu` is the pod MTU.
+    `prefixes` are the routed prefixes, `mtu` is the pod MTU, and `choices` describe the Service addresses.
 
     Raises:
         OSError: a netlink request fails.
@@ -65,8 +78,11 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
         paths = [path for family in Family for path in _sample_paths(netlink, view, prefixes, family, source)]
         peers = _peer_routes(netlink, view)
         addresses = read_host_addresses(netlink)
-        strict_service_devices = _strict_for_services(netlink, addresses)
-        announced = _sample_services(netlink, addresses)
+        held = _held_services(netlink, addresses, choices)
+        rp_filter_remedies = _rp_filter_remedies(netlink, addresses, held)
+    ipvs = next((index for index, name in socket.if_nameindex() if name == IPVS_DEVICE), None)
+    proxied = {own.interface.ip for own in addresses.own if own.device == ipvs}
+    samples = {(device, address.version): (address, device) for address, device in held.items()}
     remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
     devices = {path.to_address.device.name for path in remote} - {""}
     forwards = _sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
@@ -85,9 +101,10 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
             name for name in devices if forwards and _sysctl(f"conf/{name}/forwarding") == 0
         ],
         strict=[name for name in devices if _is_strict(name)],
-        strict_service_devices=strict_service_devices,
-        announced=announced,
-        ipvs_answers_arp=_ipvs_answers_arp(addresses, config.service_device),
+        rp_filter_remedies=rp_filter_remedies,
+        announced=dict(samples.values()),
+        ipvs_ports=_sample_ports(held, choices) if proxied else (),
+        ipvs_answers_arp=_ipvs_answers_arp(addresses, [choices[key] for key in choices.keys() & proxied]),
         rp_filter_drops=_count_filtered(),
         connections=_sysctl("nf_conntrack_count", "netfilter") or 0,
         connections_max=_sysctl("nf_conntrack_max", "netfilter") or 0,
@@ -114,51 +131,63 @@ def _peer_routes(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
     }
 
 
-def _ipvs_answers_arp(addresses: HostAddresses, service_device: str) -> bool:
+def _ipvs_answers_arp(addresses: HostAddresses, proxied: Iterable[Choice]) -> bool:
     """
-    Returns whether the host responds to ARP for Service addresses on kube-proxy's IPVS device.
+    Returns whether the host responds to ARP for the Service addresses on kube-proxy's IPVS device.
 
     kube-proxy's `strictARP` prevents that by setting `arp_ignore`. `remote` (BGP) addresses and IPv6
     addresses do not need the setting.
     """
-    names = dict(socket.if_nameindex())
-    proxied = {
-        own_address.interface.ip
-        for own_address in addresses.own
-        if names.get(own_address.device) == IPVS_DEVICE
-    }
-    devices = {
-        names.get(held.device)
-        for held in addresses.held
-        if isinstance(held.interface, IPv4Address) and held.interface.ip in proxied
-    }
-    return any(
-        max(_sysctl(f"conf/{name}/arp_ignore") or 0 for name in ("all", device)) not in _ARP_BY_DEVICE
-        for device in devices - {service_device, SKIPPED_DEVICE, None}
-    )
+    local = [it.address for it in proxied if isinstance(it.address, IPv4Address) and not it.is_remote]
+    if not local:
+        return False
+    subnets = (own for own in addresses.own if own.interface.network.num_addresses > 1)
+    devices = [socket.if_indextoname(own.device) for own in subnets if min(local) in own.interface.network]
+    return any(_setting(device, "arp_ignore") not in _ARP_BY_DEVICE for device in devices or ["all"])
 
 
-def _strict_for_services(netlink: Netlink, addresses: HostAddresses) -> list[str]:
-    """Returns the devices with Service addresses and a strict reverse path filter, but no default route."""
-    devices = {held.device for held in addresses.held if isinstance(held.interface, IPv4Address)}
+def _held_services(
+    netlink: Netlink, addresses: HostAddresses, choices: Mapping[Address, Choice]
+) -> dict[Address, Device]:
+    """Returns the Service addresses that the kernel holds, each with the device of its clients."""
+    devices = {name: Device(name, index) for index, name in socket.if_nameindex()}
+    uplinks = {version: look_up(netlink, client).device.name for version, client in FAR_CLIENTS.items()}
+    present = {*read_responding(), *(held.interface.ip for held in addresses.held)}
+    names = {
+        address: uplinks[address.version] if choice.is_remote else choice.device or ""
+        for address, choice in choices.items()
+        if address in present
+    }
+    return {address: devices[name] for address, name in names.items() if name in devices}
+
+
+def _rp_filter_remedies(
+    netlink: Netlink, addresses: HostAddresses, held: Mapping[Address, Device]
+) -> dict[str, int]:
+    """Returns `Facts.rp_filter_remedies`."""
     default = {device for device, _ in next_hops(netlink, IPv4Address(0), FAR_CLIENTS[4])}
-    links = {device: read_link(netlink, device) for device in devices - default if default}
-    names = (
-        socket.if_indextoname(device) for device, link in links.items() if link and link.can_reach_other_hosts
-    )
-    return [name for name in names if _is_strict(name)]
+    assigned = (*addresses.own, *addresses.held)
+    with_address = {device for interface, device in assigned if isinstance(interface, IPv4Address)}
+    remedies = {}
+    for name, index in {device for address, device in held.items() if isinstance(address, IPv4Address)}:
+        link = read_link(netlink, index)
+        if not default or index in default or not (link and link.can_reach_other_hosts):
+            continue
+        if index not in with_address and _setting(name, "rp_filter"):
+            remedies[name] = 0  # on a device without an address, even the loose filter is strict
+        elif _is_strict(name):
+            remedies[name] = 2
+    return remedies
 
 
-def _sample_services(netlink: Netlink, addresses: HostAddresses) -> dict[Address, Device]:
-    """Returns one Service address per device and IP version, with the device on which its clients arrive."""
-    sample = {(held.device, held.interface.version): held.interface.ip for held in addresses.held}
-    announced = {}
-    for (index, version), address in sample.items():
-        if (link := read_link(netlink, index)) and link.can_reach_other_hosts:
-            announced[address] = Device(socket.if_indextoname(index), index)
-        elif (uplink := look_up(netlink, FAR_CLIENTS[version]).device).name:  # a `remote` (BGP) address
-            announced[address] = uplink
-    return announced
+def _sample_ports(held: Mapping[Address, Device], choices: Mapping[Address, Choice]) -> list[ServicePort]:
+    """Returns the distinct ports of the held addresses, each with one address that has it."""
+    ports = {
+        (port, device, address.version): ServicePort(address, port, device)
+        for address, device in held.items()
+        for port in choices[address].ports or ()
+    }
+    return [ports[key] for key in sorted(ports)[:PORTS_MAX]]
 
 
 def _count_filtered() -> int:
@@ -219,12 +248,13 @@ def _route_mtu(route: Any) -> int | None:
 
 
 def _is_strict(device: str) -> bool:
-    """
-    Returns whether a device's reverse path filter is strict.
+    """Returns whether a device's reverse path filter is strict."""
+    return _setting(device, "rp_filter") == 1
 
-    The kernel uses the higher of the device's setting and the setting of `all`.
-    """
-    return max(_sysctl(f"conf/{name}/rp_filter") or 0 for name in ("all", device)) == 1
+
+def _setting(device: str, name: str) -> int:
+    """Returns an IPv4 sysctl for which the kernel uses the higher of a device's value and that of `all`."""
+    return max(_sysctl(f"conf/{folder}/{name}") or 0 for folder in ("all", device))
 
 
 def _sysctl(name: str, folder: str = "ipv4") -> int | None:

@@ -34,7 +34,8 @@ from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
-from weaveipam.routing.model import Prefix, View
+from weaveipam.routing.model import Address, Prefix, View
+from weaveipam.routing.services.choice import Choice
 from weaveipam.system.log import PlainLog
 
 INSPECT_S = 60.0
@@ -65,6 +66,7 @@ class HostInspector:
         log: Receives the findings, and also holds those that the rest of the process has reported.
         repair: Reconciles the routes and firewall rules once more, and waits for that.
         others: Returns additional findings about the host.
+        choices: Returns the daemon's choice for each Service address.
     """
 
     def __init__(
@@ -73,11 +75,13 @@ class HostInspector:
         log: PlainLog,
         repair: Callable[[], None],
         others: Callable[[], Sequence[Report]],
+        choices: Callable[[], Mapping[Address, Choice]],
     ) -> None:
         self._config = config
         self._log = log
         self._repair = repair
         self._others = others
+        self._choices = choices
         self._nftables = Nftables()
         self._prober = Prober(RoutesClient(config.socket))
         self._monitor = PathMonitor()
@@ -161,7 +165,8 @@ class HostInspector:
         self._report("probes", list(diagnose_losses(results, self._config.port)))
 
     def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
-        facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu)
+        choices = self._choices()
+        facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu, choices)
         if force_reload or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
@@ -169,7 +174,9 @@ class HostInspector:
         reports = [*diagnose(facts), *self._others()]
         reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
         if self._config.monitor_paths:
-            reports += anti_spoofing_findings(facts.announced, facts.nodes)
+            # Other nodes ignore ARP from a remote address, because they have it too.
+            local = {key: device for key, device in facts.announced.items() if not choices[key].is_remote}
+            reports += anti_spoofing_findings(local, facts.nodes)
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)

@@ -11,8 +11,10 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from ipaddress import ip_address, ip_network
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -218,7 +220,8 @@ def test_only_the_ports_of_a_service_answer(network: Network, address: str, node
     one, client, version = network.one, network.two, ip_address(address).version
     ip(one, f"addr add {address} dev eth0" + (" nodad" if ":" in address else ""))
     ports = {OPEN, Port("udp", 53), Port("sctp", 9), *(Port("tcp", number) for number in range(1, 21))}
-    keep(one, FirewallInputs(services={ip_address(address): ports}))
+    others = {ip_address(address) + number: ALL for number in range(-40, 40)}
+    keep(one, FirewallInputs(services=others | {ip_address(address): ports}))
 
     # In IPVS mode, the packets for a Service also arrive at the node itself.
     assert reached(client, one, address) == {OPEN, Port("udp", 53)}
@@ -315,3 +318,30 @@ def test_all_chains_are_removed(network: Network) -> None:
     saved = within(network.one, lambda: network.iptables.save(4) + network.iptables.save(6))
     assert "WEAVEIPAM" not in saved
     assert "CNI-HOSTPORT" not in saved
+
+
+@pytest.mark.parametrize("first", ["172.30.0.1", "fd30::1"])
+def test_changes_lead_to_the_rules_of_a_new_process(network: Network, first: str) -> None:
+    """After any changes, also by another program, the rules equal those that were installed in one step."""
+    rng, out, start = Random(1), io.StringIO(), ip_address(first)
+    firewall = Firewall(masquerade=False, forward_accept=False, log=PlainLog("json", Level.INFO, out))
+    addresses = [start + number for number in (*range(10, 40), 300, 70_000, 1 << 30)]
+
+    def rules(node: str) -> list[str]:
+        saved = within(node, lambda: network.iptables.save(start.version))
+        return sorted(line for line in saved.splitlines() if "WEAVEIPAM" in line)
+
+    for step in range(8):
+        services = {key: rng.sample([*OTHERS, Port("sctp", 9)], 2) for key in rng.sample(addresses, 20)}
+        needs = FirewallInputs(services=services, moved=dict.fromkeys(rng.sample(addresses, 3), start))
+        within(network.one, partial(firewall.reconcile, needs))
+        if step % 4 == 3:
+            network.rule(network.one, start.version, "-t mangle -F WEAVEIPAM-SERVICES-ALL")
+    within(network.one, partial(firewall.reconcile, needs))
+    keep(network.two, needs)
+    assert rules(network.two) == rules(network.one)
+
+    logged = out.getvalue()
+    within(network.one, partial(firewall.reconcile, needs))
+    assert logged == out.getvalue()
+    assert "warning" not in logged

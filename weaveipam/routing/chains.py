@@ -7,10 +7,15 @@ those packets first.
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from ipaddress import summarize_address_range
+from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
 from weaveipam.routing.model import Address, Prefix
+from weaveipam.routing.rule_tree import Leaf, Tree, build_tree, root_of
 
 MASQUERADE, FORWARD = "WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"
 """The chains that masquerade pod traffic to other hosts, and that accept forwarded pod traffic."""
@@ -46,6 +51,8 @@ _LAST_HOP: Mapping[int, str] = {4: "-m ttl --ttl-lt 2", 6: "-m hl --hl-lt 2"}
 """The match for a packet whose TTL or hop limit is about to run out, by IP version."""
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"
 """A rule that lets replies pass, because a client can have any source port, including one that we block."""
+_GAP_MAX = 256
+"""The greatest distance between two Service addresses that are exempted from host ports as one range."""
 _PORTS_MAX = 15
 """The most ports that one `multiport` match accepts."""
 
@@ -69,6 +76,8 @@ class Chain(NamedTuple):
     name: str
     rules: tuple[str, ...]
     """The rules in the syntax of `iptables-restore`, without the leading `-A CHAIN`."""
+    tree: Tree = MappingProxyType({})
+    """The chains with the rules for single addresses, to which the last rule jumps."""
 
 
 class Pods(NamedTuple):
@@ -123,8 +132,10 @@ def services_chain(version: int, services: ServicePorts) -> Chain | None:
     ports, which kube-proxy and `portmap` open on every address of a node. ARP is unaffected, because it does
     not pass through iptables.
     """
-    addresses = sorted((address for address in services if address.version == version), key=int)
-    if not addresses:
+    leaves = [
+        _port_filter(key, frozenset(ports)) for key, ports in services.items() if key.version == version
+    ]
+    if not leaves:
         return None
     rules = [
         "-m conntrack --ctstate ESTABLISHED,RELATED -j RETURN",
@@ -132,13 +143,19 @@ def services_chain(version: int, services: ServicePorts) -> Chain | None:
         "-i lo -j RETURN",
         f"-p {_ICMP[version]} -j RETURN",
     ]
-    for address in addresses:
-        rules += [f"-d {address} {port_match} -j RETURN" for port_match in _port_matches(services[address])]
-        rules.append(f"-d {address} -j DROP")
-    return Chain(version, SERVICES, tuple(rules))
+    return Chain(version, SERVICES, (*rules, f"-j {root_of(SERVICES)}"), build_tree(SERVICES, leaves))
 
 
-def host_ports_chain(version: int, services: Iterable[Address]) -> Chain | None:
+@lru_cache(maxsize=1 << 13)
+def _port_filter(address: Address, ports: frozenset[Port]) -> Leaf:
+    return _leaf(address, *(f"{match} -j RETURN" for match in _port_matches(ports)), "-j DROP")
+
+
+def _leaf(address: Address, *rules: str) -> Leaf:
+    return address, [f"-d {address}/{address.max_prefixlen} {rule}" for rule in rules]
+
+
+def host_ports_chain(version: int, services: Iterable[Address], own: Iterable[Address]) -> Chain | None:
     """
     Returns the rules that exempt Service addresses from the host ports of `portmap`.
 
@@ -146,11 +163,23 @@ def host_ports_chain(version: int, services: Iterable[Address]) -> Chain | None:
 
     `portmap` matches every local address, and its rules can run before those of kube-proxy, which has its own
     table in nftables mode. Returning from `portmap`'s chain is correct in either order.
+
+    A tree of chains could not return from that chain, so the rules cover whole ranges instead. That does no
+    harm as long as a range contains none of the host's `own` addresses.
     """
     addresses = sorted((address for address in services if address.version == version), key=int)
     if not addresses:
         return None
-    rules = (f"-d {address} -m comment --comment {HOST_PORTS} -j RETURN" for address in addresses)
+    barriers = sorted(int(address) for address in own if address.version == version)
+    ranges = [[addresses[0], addresses[0]]]
+    for address in addresses:
+        low, high = int(ranges[-1][1]), int(address)
+        if high - low <= _GAP_MAX and bisect(barriers, low) == bisect(barriers, high):
+            ranges[-1][1] = address
+        else:
+            ranges.append([address, address])
+    prefixes = (prefix for first, last in ranges for prefix in summarize_address_range(first, last))
+    rules = (f"-d {prefix} -m comment --comment {HOST_PORTS} -j RETURN" for prefix in prefixes)
     return Chain(version, HOST_PORTS, tuple(rules))
 
 
@@ -179,9 +208,8 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
         f"{_LAST_HOP[version]} -j RETURN",
     ]
     # A route cannot divert a packet that is addressed to this host, so send a copy and drop the original.
-    for address in addresses:
-        rules += [f"-d {address} -j TEE --gateway {moved[address]}", f"-d {address} -j DROP"]
-    return Chain(version, MOVED, tuple(rules))
+    leaves = [_leaf(address, f"-j TEE --gateway {moved[address]}", "-j DROP") for address in addresses]
+    return Chain(version, MOVED, (*rules, f"-j {root_of(MOVED)}"), build_tree(MOVED, leaves))
 
 
 def _port_matches(ports: Collection[Port]) -> Iterator[str]:

@@ -8,6 +8,8 @@ iptables binaries exist in two *variants*, `nft` and `legacy`, which do not see 
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from types import MappingProxyType
@@ -33,7 +35,11 @@ from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ip
 from weaveipam.routing.masquerade import from_node_chain, masquerade_chain
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.nft_netlink import generation
+from weaveipam.routing.rule_tree import Tree, parse_tree, tree_changes
 from weaveipam.system.log import PlainLog
+
+TREES_S = 30.0
+"""Seconds between listings of the rules of all Services while the inputs keep changing."""
 
 
 class FirewallInputs(NamedTuple):
@@ -74,14 +80,16 @@ class Firewall:
         self._masquerade_except = masquerade_except
         self._forward_accept = forward_accept
         self._log = log
-        self._listings: dict[Chain, str | None] = {}
-        """The iptables listing of each chain, taken just after the chain was last installed."""
+        self._installed: dict[tuple[int, str], tuple[Chain, str | None]] = {}
+        """Each chain by IP version and name, with its iptables listing from just after it was installed."""
+        self._last_inputs: FirewallInputs | None = None
+        self._trees_checked_at = -math.inf
         self._iptables: Iptables | None = None
         self._known_absent: set[tuple[int, str]] = set()
         """The IP version and name of each unwanted chain that is known to be absent."""
         self._last_applied: tuple[FirewallInputs, int | None] | None = None
         """
-        The last inputs that were fully applied, and the nftables generation just before they were applied.
+        The last inputs that were fully checked, and the nftables generation just before they were applied.
 
         The kernel increments the generation with every rule change, so nothing needs checking while both
         values stay the same. None if the next call must check every chain: after a failure, or if the host
@@ -90,7 +98,7 @@ class Firewall:
 
     def reconcile(self, inputs: FirewallInputs) -> None:
         """
-        Reconciles the chains with `inputs`, and rewrites only those that are missing or have changed.
+        Reconciles the chains with `inputs`, and changes only what is missing or different.
 
         Rules that an earlier process left behind stay until it is known whether they are needed.
         """
@@ -98,6 +106,10 @@ class Firewall:
         # Running iptables for every chain would account for a third of an idle node's CPU time.
         if current == self._last_applied:
             return
+        checks_trees = inputs == self._last_inputs or time.monotonic() >= self._trees_checked_at + TREES_S
+        self._last_inputs = inputs
+        if checks_trees:
+            self._trees_checked_at = time.monotonic()
         # The chains for which the inputs are known. Only these may be removed as unwanted.
         decidable = {
             name
@@ -109,7 +121,7 @@ class Firewall:
             chains = self._desired_chains(version, inputs)
             for chain in chains:
                 try:
-                    self._ensure_chain(chain)
+                    self._ensure_chain(chain, checks_tree=checks_trees)
                 except (OSError, IptablesError) as error:
                     if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
                         why = f"{error}. The kernel needs the modules xt_TEE and xt_hl"
@@ -121,7 +133,8 @@ class Firewall:
         self._log.update("firewall", report if errors else None)
         self._log.update("moved", handover_warning)
         has_generation = self._iptables == Iptables("nft") and current[1] is not None
-        self._last_applied = current if has_generation and not (errors or handover_warning) else None
+        is_complete = checks_trees and not (errors or handover_warning)
+        self._last_applied = current if has_generation and is_complete else None
 
     def _desired_chains(self, version: int, inputs: FirewallInputs) -> list[Chain]:
         prefixes = [prefix for prefix in inputs.prefixes if prefix.version == version]
@@ -136,29 +149,28 @@ class Firewall:
         if inputs.closed and (prefixes or (inputs.prefixes and has_ipv6())):
             chains += node_chains(version, inputs.pods, inputs.closed)
         chains.append(services_chain(version, inputs.services or {}))
-        chains.append(host_ports_chain(version, inputs.services or {}))
+        chains.append(host_ports_chain(version, inputs.services or {}, inputs.own))
         chains.append(moved_chain(version, inputs.moved))
         return [chain for chain in chains if chain is not None]
 
-    def _ensure_chain(self, chain: Chain) -> None:
-        """Installs a chain, unless its listing is unchanged since it was last installed."""
-        if self._iptables is not None:
-            listing = _list_chain(self._iptables, chain)
-            if listing is not None and listing == self._listings.get(chain):
-                return
-        # The host may have switched to the other iptables variant since this process started.
-        self._iptables = of_host()
-        _install_chain(self._iptables, chain)
-        # Forget the listing of the chain's previous rules. The first two fields identify a chain.
-        self._listings = {
-            installed: text for installed, text in self._listings.items() if installed[:2] != chain[:2]
-        }
-        self._listings[chain] = _list_chain(self._iptables, chain)
-        self._log(
-            Report.info(
-                "firewall-changed", chain=chain.name, family=chain.version, variant=self._iptables.variant
+    def _ensure_chain(self, chain: Chain, *, checks_tree: bool) -> None:
+        """Applies the changes to a chain since it was last installed, or installs it if it is not intact."""
+        # If anything fails, the chain's state is unknown, so the next call starts from a listing.
+        before, listing = self._installed.pop(chain[:2], (None, None))
+        if self._iptables is None or listing is None or listing != _list_chain(self._iptables, chain):
+            # The host may have switched to the other iptables variant since this process started.
+            self._iptables, before = of_host(), None
+        known = None if before is None or checks_tree else before.tree
+        has_changed = bool(chain.tree) and _update_tree(self._iptables, chain, known)
+        if before is None or before.rules != chain.rules:
+            _install_chain(self._iptables, chain)
+            has_changed, listing = True, _list_chain(self._iptables, chain)
+        self._installed[chain[:2]] = chain, listing
+        if has_changed:
+            variant = self._iptables.variant
+            self._log(
+                Report.info("firewall-changed", chain=chain.name, family=chain.version, variant=variant)
             )
-        )
 
     def _remove_unwanted(self, version: int, names: Collection[str]) -> None:
         """Removes unwanted chains. Each is looked for only once, because no other program creates them."""
@@ -198,6 +210,9 @@ def _remove_chain(version: int, name: str) -> bool:
         while iptables.run(version, ["-t", table, "-D", parent, "-j", name]) is not None:
             pass
         iptables.restore(version, f"*{table}\n:{name} - [0:0]\n-X {name}\nCOMMIT\n")
+    if name in {SERVICES, MOVED}:
+        for iptables in in_use():
+            _update_tree(iptables, Chain(version, name, ()), None)
     return bool(variants)
 
 
@@ -223,9 +238,33 @@ def _install_inlined(iptables: Iptables, chain: Chain) -> None:
     """
     table, parent = PARENTS[chain.name]
     iptables.run(chain.version, ["-t", table, "-N", parent])
-    old = (f"-D {rule}" for rule in _inlined_rules(iptables, chain.version, chain.name).values())
-    new = (f"-I {parent} {rule}" for rule in chain.rules)
+    present = _inlined_rules(iptables, chain.version, chain.name)
+    wanted = {f"{parent} {rule}" for rule in chain.rules}
+    is_on_top = max(present, default=0) == len(present)
+    kept = wanted.intersection(present.values() if is_on_top else ())
+    old = (f"-D {rule}" for rule in present.values() if rule not in kept)
+    new = (f"-I {rule}" for rule in sorted(wanted - kept))
     iptables.restore(chain.version, "\n".join([f"*{table}", *old, *new, "COMMIT", ""]))
+
+
+def _update_tree(iptables: Iptables, chain: Chain, known: Tree | None) -> bool:
+    """
+    Atomically applies the difference to the `known` tree or, if that is None or stale, to the kernel's.
+
+    Returns whether there was a difference.
+    """
+    table, present = PARENTS[chain.name][0], known
+    if present is None:
+        present = parse_tree(chain.name, iptables.run(chain.version, ["-t", table, "-S"]) or "")
+    if not (lines := [*tree_changes(present, chain.tree)]):
+        return False
+    try:
+        iptables.restore(chain.version, "\n".join([f"*{table}", *lines, "COMMIT", ""]))
+    except IptablesError:
+        if known is None:
+            raise
+        return _update_tree(iptables, chain, None)
+    return True
 
 
 def _install_chain(iptables: Iptables, chain: Chain) -> None:

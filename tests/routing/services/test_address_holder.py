@@ -102,6 +102,33 @@ def test_drift_is_repaired(node: Node, choice: Choice) -> None:
     assert [address] == [*node.held()]
 
 
+@pytest.mark.parametrize("address", [V4, V6])
+def test_a_deleted_address_stays_in_the_profile(node: Node, address: str) -> None:
+    """A deleted address returns before the daemon can elect another node, but only for its remaining time."""
+    node.reconcile(local(address))
+    ip(node.namespace, f"address flush dev eth0 to {address}")
+
+    assert node.read_profile(LIFETIME_S / 2).held
+    assert 0 < max(node.held().values()) <= LIFETIME_S / 2
+
+    ip(node.namespace, f"address flush dev eth0 to {address}")
+    assert not node.read_profile(LIFETIME_S).held
+
+
+def test_another_port_of_this_host_is_no_conflict(segments: Segments, node: Node) -> None:
+    """A packet with the MAC address of a port is the host's own, as when a `balance-alb` bond sends it."""
+    choice = local(V4, probes=True)
+    node.until(node.held, choice)
+    other = intrude(segments, node, V4)
+    hardware = ip(other, "link show eth0")[0]["address"]
+    ip(node.namespace, "link add team address 02:00:00:00:00:07 type bridge")
+    ip(node.namespace, f"link add port address {hardware} master team type veth")
+    node.read_profile()
+
+    assert select.select(node.holder.conflict_watch.sockets.values(), [], [], 60)[0]
+    assert not node.holder.listen(time.monotonic())
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_changes_lead_where_full_passes_do(segments: Segments, node: Node, seed: int) -> None:
     """A host that reconciles only the changes has the same addresses and profile as one that covers all."""

@@ -387,7 +387,7 @@ class AddressHolder:
             failure = now + RETRY_S, _NO_RESPONDER.format(error=error.strerror or error)
             self._failures |= {key: failure for key in responding if key not in self._responder.devices}
         on_interfaces = {target: choice for target, choice in desired.items() if not choice.is_layer2}
-        for address, rejection in self.assigned.apply(on_interfaces, leaving).items():
+        for address, rejection in self.assigned.apply(on_interfaces, leaving, now).items():
             self._failures[address] = now + RETRY_S, f"the kernel rejected a change: {rejection.strerror}"
         self._responder.update(
             {key: () for key in scope if key not in responding and key not in leaving}, now

@@ -8,6 +8,7 @@ A `local` address is on the interface to its subnet, and a `remote` address is o
 from __future__ import annotations
 
 import errno
+import math
 from collections.abc import Collection, Iterable, Mapping
 from ipaddress import ip_interface
 
@@ -49,6 +50,8 @@ class InterfaceAddresses:
         """The addresses that are renewed, each with the request that does so."""
         self._has_read = False
         """Whether the addresses have been read from the kernel since the last `apply`."""
+        self._valid_until = -math.inf
+        """The time before which no address in `_renewals` expires."""
 
     def read(self, now: float, *, reads_addresses: bool) -> bool:
         """
@@ -61,6 +64,8 @@ class InterfaceAddresses:
         self._interfaces.read(present.own if present else self.known.own, now)
         indices = self._interfaces.indices
         self._dummies = {indices.get(name, 0) for name in (self._service_device, SKIPPED_DEVICE)}
+        if present is not None and self._restore(present, now):
+            present = read_host_addresses(self._netlink)
         has_changed = present is not None and self._replace_known(present)
         if before == (self._interfaces.links, self._dummies):
             return has_changed
@@ -68,6 +73,22 @@ class InterfaceAddresses:
         if not reads_addresses:  # no notification has announced the addresses of a new link
             self.read(now, reads_addresses=True)
         return True
+
+    def _restore(self, present: HostAddresses, now: float) -> bool:
+        """
+        Adds the local addresses again that another program has deleted. Returns whether there were any.
+
+        A network manager does so when it restarts. If the daemon heard of that, it would elect another node.
+        """
+        links = self._interfaces.links
+        own = {own.interface.ip for own in present.own if own.device in links}
+        requests = [
+            add_request(assigned, math.ceil(self._valid_until - now), has_route=False)
+            for assigned in self._renewals.keys() - present.held.keys()
+            if now < self._valid_until and assigned.device in links and links[assigned.device].state != "down"
+            if self._can_stay(assigned) and assigned.interface.ip not in own
+        ]
+        return bool(self._netlink.change(requests))
 
     def _replace_known(self, present: HostAddresses) -> bool:
         """Takes over the addresses that were read from the kernel. Returns whether they are unexpected."""
@@ -143,7 +164,7 @@ class InterfaceAddresses:
         return DeviceAddress(interface, device)
 
     def apply(
-        self, desired: Mapping[DeviceAddress, Choice], leaving: Collection[Address]
+        self, desired: Mapping[DeviceAddress, Choice], leaving: Collection[Address], now: float
     ) -> dict[Address, OSError]:
         """
         Adds the desired addresses, removes the others in `scope`, and renews all addresses if that is due.
@@ -154,7 +175,7 @@ class InterfaceAddresses:
         self._remove_misordered(desired)
         for assigned in self.scope.held.keys() - desired.keys():
             self._renewals.pop(assigned, None)
-        return self._add(desired) | self._renew()
+        return self._add(desired) | self._renew(now)
 
     def _withdraw(self, desired: Collection[DeviceAddress], leaving: Collection[Address]) -> None:
         """Removes unwanted and unusable addresses, except those that stay for a moment during a handover."""
@@ -183,7 +204,7 @@ class InterfaceAddresses:
 
     def _can_stay(self, assigned: DeviceAddress) -> bool:
         """
-        Returns whether an address that is moving to another node may stay here during the handover.
+        Returns whether an address may stay here although the daemon has not confirmed that.
 
         It may not if the host has lost its own address in the same subnet. When that address returned, Linux
         would make it a secondary address of the Service address.
@@ -224,11 +245,11 @@ class InterfaceAddresses:
             self._renewals[assigned] = request
         return errors
 
-    def _renew(self) -> dict[Address, OSError]:
+    def _renew(self, now: float) -> dict[Address, OSError]:
         """Renews all addresses together, because Linux reports all IPv6 multicast groups after a renewal."""
         if not self._has_read:
             return {}
-        self._has_read = False
+        self._has_read, self._valid_until = False, now + RENEWAL_S
         is_due = any(self.known.held[assigned].left_s < RENEWAL_S for assigned in self._renewals)
         return self._send(self._renewals) if is_due else {}
 

@@ -38,7 +38,8 @@ from weaveipam.routing.services.claims import LIFETIME_S, Actions, Claims
 from weaveipam.routing.services.conflict_watch import ConflictWatch
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
 from weaveipam.routing.services.interface_addresses import InterfaceAddresses
-from weaveipam.routing.services.interfaces import SKIPPED_DEVICE, Interfaces
+from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE, Interfaces
+from weaveipam.routing.services.ipvs import return_to_ipvs
 from weaveipam.routing.services.probe_sockets import AddressProber
 from weaveipam.routing.services.responder import Responder
 from weaveipam.routing.underlay import DeviceAddress
@@ -213,7 +214,11 @@ class AddressHolder:
             for target, choice in targets.items()
             if choice.is_remote or choice.address in actions.hold
         }
+        local = held & self.assigned.local.keys()
         self._apply(scope, desired, actions.leaving, now)
+        removed = [key for key in local if key in by_address and key not in self.assigned.known.places]
+        if removed and self.interfaces.has_ipvs:
+            return_to_ipvs(self._netlink, self.interfaces.indices[IPVS_DEVICE], removed)
         self._log_withdrawals(before, by_address)
         self._announce(scope, desired, actions.reannounce, now)
         self._arp.send_due(now)

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import os
 import re
+import select
+import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 from itertools import permutations
 from pathlib import Path
 from typing import Any
 
 import pytest
+from pyroute2.netlink.rtnl import RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.namespaces import why_unavailable
-from weaveipam.kube.service_status import Announced
+from simulations.testbeds.hosts.place import within
+from weaveipam.kube.service_status import SERVICES, Announced, Mode
+from weaveipam.routing.iptables import of_host
 
 pytestmark = pytest.mark.root
 
@@ -24,9 +30,15 @@ ADDRESSES = ("172.30.0.200", "fd30::200")
 NAMES = FIRST, SECOND, THIRD = "node-1", "node-2", "node-3"
 
 
+@pytest.fixture(params=["layer2", "local"])
+def mode(request: pytest.FixtureRequest) -> Any:
+    """The mode of the addresses."""
+    return request.param
+
+
 @pytest.fixture
 def cluster(
-    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest, mode: Mode
 ) -> Iterator[AnnouncingCluster]:
     """Three nodes, of which the first has the endpoint and the addresses. The parameter is their preset."""
     missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
@@ -41,7 +53,7 @@ def cluster(
         made.proxy(ADDRESSES)
         made.start(*NAMES)
         made.wait_for_profiles()
-        made.add_service("web", [Announced(address, "local") for address in ADDRESSES], [FIRST])
+        made.add_service("web", [Announced(address, mode) for address in ADDRESSES], [FIRST])
         wait_for_only(made, FIRST)
         yield made
 
@@ -170,3 +182,56 @@ def test_a_node_that_answers_only_arp(cluster: AnnouncingCluster) -> None:
     cluster.wait(lambda: all(FIRST not in cluster.holders(text) for text in ADDRESSES), "it lets go")
     cluster.wait(lambda: all(map(cluster.reach, ADDRESSES)), "other nodes answer")
     assert has_logged(cluster, SECOND, f"node-drops-packets.*{FIRST}")
+
+
+@pytest.mark.parametrize(("cluster", "mode"), [("lan", "local")], indirect=True)
+@pytest.mark.slow
+def test_the_mode_changes_under_open_connections(cluster: AnnouncingCluster) -> None:
+    """The addresses stay on their node, even without an endpoint, and only `local` has a port filter."""
+
+    def is_local() -> set[bool]:
+        rules = within(cluster.daemons[FIRST].plan.place.namespace, lambda: of_host().save(4))
+        assigned = (any(cluster.ip(FIRST, "address", "show", "to", address)) for address in ADDRESSES)
+        assert not any(cluster.reach(address, OTHER_PORT) for address in ADDRESSES)
+        return {"WEAVEIPAM-SERVICES" in rules, *assigned}
+
+    with cluster.callers(ADDRESSES) as callers:
+        cluster.wait(lambda: callers.has_served(FIRST), "connections are open")
+        cluster.move_endpoints("web", [SECOND])
+        cluster.assign("web", [Announced(address, "layer2") for address in ADDRESSES])
+        cluster.wait(lambda: is_local() == {False}, "the mode is layer2")
+        cluster.assign("web", [Announced(address, "local") for address in ADDRESSES])
+        cluster.wait(lambda: is_local() == {True}, "the mode is local")
+        count = OPEN + max(answers[FIRST] for answers in callers.responses.values())
+        cluster.wait(lambda: callers.has_served(FIRST, count), "all connections were used again")
+
+    assert [] == callers.failures
+    assert not any(has_logged(cluster, name, "address-announced") for name in (SECOND, THIRD))
+
+
+@pytest.mark.parametrize("mode", ["layer2"], indirect=True)
+@pytest.mark.slow
+def test_the_hosts_notice_no_address(cluster: AnnouncingCluster) -> None:
+    """The kernel has nothing for `ip monitor address` while a Service is created, moved and deleted."""
+    addresses = "172.30.0.201", "fd30::201"
+
+    def wait_for(*names: str) -> None:
+        cluster.wait(lambda: all(cluster.holders(text) == [*names] for text in addresses), f"{names} hold it")
+
+    with ExitStack() as stack:
+        monitors = []
+        for daemon in cluster.daemons.values():
+            made = within(
+                daemon.plan.place.namespace, lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
+            )
+            monitors.append(stack.enter_context(made))
+            made.bind((0, RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR))
+
+        cluster.add_service("shop", [Announced(text, "layer2") for text in addresses], [SECOND], "Local")
+        wait_for(SECOND)
+        cluster.move_endpoints("shop", [THIRD])
+        wait_for(THIRD)
+        cluster.administer(lambda client: client.delete(SERVICES, "shop", "default"))
+        wait_for()
+
+        assert not select.select(monitors, [], [], 0)[0]

@@ -148,6 +148,10 @@ class AnnouncingCluster(Closable):
         """Creates a Service with the given addresses, and a ready endpoint on each of the given nodes."""
         self.administer(lambda client: create_service(client, name, addresses, nodes, policy))
 
+    def assign(self, name: str, addresses: Sequence[Announced]) -> None:
+        """Replaces a Service's addresses or their modes, as the controller does."""
+        self.administer(lambda client: _assign(client, name, addresses))
+
     def move_endpoints(self, name: str, nodes: Iterable[str]) -> None:
         """Replaces a Service's endpoints with one on each of the given nodes."""
         self.administer(
@@ -322,14 +326,18 @@ async def create_service(
         "ports": [{"port": PORT}],
         "externalTrafficPolicy": policy,
     }
+    await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, _SERVICE_NAMESPACE)
+    await _assign(client, name, addresses)
+    await create_slice(client, name, nodes)
+
+
+async def _assign(client: Client, name: str, addresses: Sequence[Announced]) -> None:
     record = Condition(RECORD, True, "Assigned", text_of(addresses))
     status = {
         "loadBalancer": {"ingress": [{"ip": entry.address} for entry in addresses]},
         "conditions": with_conditions({"metadata": {"generation": 0}}, record),
     }
-    await client.create(SERVICES, {"metadata": {"name": name}, "spec": spec}, _SERVICE_NAMESPACE)
     await client.patch(SERVICES, name, {"status": status}, _SERVICE_NAMESPACE, part="status")
-    await create_slice(client, name, nodes)
 
 
 async def create_slice(client: Client, name: str, nodes: Iterable[str]) -> None:

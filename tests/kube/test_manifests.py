@@ -59,7 +59,8 @@ def test_values_have_the_types_of_kubernetes() -> None:
         ),
         ('{"kind": "A", "x": 1, "x": 2}', "'x' appears twice"),
         ("? [a]\n: b\n", "line 1"),
-        ("[" * 100_000, "too deeply"),
+        # The brackets are closed, so the text is too deep even if the stack is large enough to parse it.
+        pytest.param("[" * 100_000 + "]" * 100_000, "too deeply", id="deep"),
     ],
 )
 def test_other_texts_are_refused(text: str, why: str) -> None:

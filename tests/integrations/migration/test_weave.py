@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from contextlib import suppress
 
 import pytest
@@ -81,7 +80,8 @@ caa1d4ee2570 ba:8c:b9:dc:e1:c9 10.2.1.1/24 bogus
         (b'{"owned": 7}', "found '7' where a list was expected"),
         (b'{"owned": [{"containerid": 7}]}', "found '7' where a text was expected"),
         (b'{"IPAM": {"Range": "all"}}', "'all' is not an IPv4 or IPv6 address"),
-        (b'{"a":' * 100_000, "recursion" if sys.version_info < (3, 14) else "Stack overflow"),
+        # Since Python 3.14, the size of the stack decides whether the parser reaches the end of this text.
+        pytest.param(b'{"a":' * 100_000, "(recursion|Stack overflow|Expecting value)", id="deep"),
         (b"\0" * 4096, "not a BoltDB file"),
     ],
 )

@@ -8,6 +8,7 @@ import pytest
 
 from ring.address import Family, Range
 from support.cluster import Cluster, messages, pool
+from weaveipam.core.protocol.messages.identity import PresenceQuery
 from weaveipam.core.protocol.messages.voting import Accept, ConfigShare, Decided, Prepare
 from weaveipam.core.protocol.requests import Reason, Refusal, Request
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Lookup, Release, Want
@@ -206,3 +207,27 @@ def test_a_quorum_confirms_a_repeated_change(wait_s: float) -> None:
 
     assert it.answer("d", replace(CREATE, wait_s=wait_s), 0.5) == it.answer("b", CREATE, 0.5)
     assert isinstance(it.answer("d", replace(CREATE, wait_s=wait_s), 0.5), PoolChanged)
+
+
+def test_a_change_that_another_proposer_has_completed_succeeds() -> None:
+    """A daemon whose own ballot had a quorum confirms its change without asking the electors again."""
+    it = formed()
+    it.lose(Accept, PresenceQuery, of="c")
+    number = it.ask("c", replace(CREATE, wait_s=5), 0.1)
+    it.answer("a", ChangeNetwork("red", exists=True))
+    it.run(10)
+
+    assert [use.pool.name for use in it.answer("a", GetPools()).pools] == ["p", "q"]
+    assert isinstance(it.responses[number], PoolChanged)
+
+
+def test_an_earlier_ballot_does_not_confirm_a_change() -> None:
+    """A ballot from before a request does not show that the daemon has missed no decision since."""
+    it = formed()
+    it.answer("c", ChangeNetwork("red", exists=True))
+    it.lose(Prepare, PresenceQuery, of="c")
+    number = it.ask("c", replace(CREATE, wait_s=5), 0.1)
+    it.answer("a", CREATE)
+    it.run(10)
+
+    assert "not confirmed" in it.responses[number].detail

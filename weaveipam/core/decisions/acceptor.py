@@ -482,6 +482,8 @@ class Acceptor:
         """When the last packet from each member arrived."""
         self.proposed: ClusterConfig | None = None
         """The configuration that resulted from the last decision that this member proposed."""
+        self.led_ballot = (0, 0)
+        """The decision number and the round of this member's last ballot that a quorum has promised."""
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record]) -> None:
         """Loads the state from the stored records."""
@@ -536,6 +538,8 @@ class Acceptor:
 
     def save_vote(self, state: AcceptorState, request: Accept, now: float) -> list[Step]:
         """Like `save`, for a state with a new vote. The name records in the request are written first."""
+        if request.ballot.proposer == self.me:
+            self.led_ballot = request.number, request.ballot.round
         write = self._local.names.take_list if request.lists_names else self._local.names.store
         return [*write(request.names, request.number), *self.save(state, now)]
 

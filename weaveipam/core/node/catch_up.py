@@ -29,7 +29,7 @@ from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
 from ring.ring import Peer
-from weaveipam.core.decisions.acceptor import Acceptor
+from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Reply, SendMessage, Step
 from weaveipam.core.protocol.messages import Message
@@ -70,6 +70,7 @@ class _HeldRequest:
 
     request: RetryableRequest
     deadline: float
+    state_at_arrival: AcceptorState
     response: Response | None = None
     """The provisional response, or None while the request is still being processed."""
     config: ClusterConfig | None = None
@@ -134,6 +135,7 @@ class CatchUp:
 
     def handle(self, request_id: int, request: RetryableRequest, now: float) -> list[Step]:
         """Handles a request. The returned steps omit its `Reply` if that has to wait."""
+        state = self._acceptor.state
         steps = self._attempt(request_id, request, now)
         last = steps[-1] if steps else None
         is_allocated = (
@@ -141,7 +143,7 @@ class CatchUp:
         )
         if is_allocated or (request.wait_s <= 0 and not isinstance(request, Change)):
             return steps  # the fast path, which most requests take
-        return self._filter_reply(request_id, _HeldRequest(request, now + request.wait_s), steps)
+        return self._filter_reply(request_id, _HeldRequest(request, now + request.wait_s, state), steps)
 
     def hold_reply(self, reply: Reply) -> bool:
         """Returns whether a delayed `Reply` must wait for the electors. If so, do not send it."""
@@ -150,12 +152,25 @@ class CatchUp:
             return False
         if isinstance(held.request, Change):
             # If this member has just made the decision itself, it has heard from a quorum and is up to date.
-            # A decision that it learned from another member may already be outdated.
+            # A decision that it learned from another member may already be outdated, unless this member has
+            # led a ballot for that decision too.
             config = self._acceptor.state.config
             is_own = config is self._acceptor.proposed and config is not held.config
-            if is_own or isinstance(reply.response, Refusal):
+            if is_own or self._has_led_ballot_since(held) or isinstance(reply.response, Refusal):
                 return False
         return self._hold_back(reply.request_id, held, reply.response)
+
+    def _has_led_ballot_since(self, held: _HeldRequest) -> bool:
+        """
+        Returns whether a quorum has promised this member a ballot that began after a request had arrived.
+
+        The ballot's decision must be complete. No later decision existed when the quorum promised, so this
+        member then knows every decision that the client may have known.
+        """
+        before, (number, ballot_round) = held.state_at_arrival, self._acceptor.led_ballot
+        promised_round = 0 if before.promised is None else before.promised.round
+        began_later = (number, ballot_round) > (before.config.number + 1, promised_round)
+        return began_later and number <= self._acceptor.state.config.number
 
     def cancel(self, request_id: int) -> None:
         """Forgets a request whose client has disconnected."""

@@ -175,3 +175,29 @@ def test_only_the_batch_that_differs_is_listed() -> None:
     assert len(expected) == 2 * DIGEST_RECORDS_MAX + 10
     assert contents(cluster, "a") == expected
     assert [len(reply.page.names) for reply in sent(cluster, NameReply) if reply.page] == [9]
+
+
+def test_a_comparison_continues_once_the_witnesses_have_confirmed_the_disk_again(three: Cluster) -> None:
+    """A reply that arrives while the disk is unconfirmed does not delay the repair by a round."""
+    three.allocate("c", "", REQUESTS["ordinary"])
+    three.run(2)
+    three.cut = {"c"}
+    three.answer("c", Release(key="vm"))
+    three.run(1.5)
+    # The witnesses have missed a counter, so after the restart they must confirm each new one.
+    three.crash("c")
+    three.cut = set()
+    three.delay = lambda _name, send: 1.5 * any(isinstance(each, NameReply) for each in messages(send))
+    three.start("c")
+    three.run(0.2)
+    three.lose(WitnessRequest, of="c")
+    three.allocate("c", "pod")
+    three.run(1.6)
+    assert contents(three, "a")
+
+    three.lose()
+    three.delay = lambda _name, _send: 0.0
+    three.allocate("c", "next-pod")
+    three.run(2.5)
+
+    assert contents(three, "a") == []

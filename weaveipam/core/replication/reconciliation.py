@@ -214,6 +214,9 @@ class Reconciliation:
             return []
         progress.fetch = None
         if not self._may_compare():
+            # The disk can be unconfirmed for a moment, while a new rollback counter is on its way to the
+            # witnesses. Repeat the batch, so that its differences do not last until the next round.
+            progress.ranges.extendleft(reversed(fetch.ranges))
             return []
         differences = {each.place: each for each in self._unconfirmed(member, fetch.ranges)}
         if (pages := fetch.responses.get(member)) is not None:

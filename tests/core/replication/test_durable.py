@@ -308,3 +308,23 @@ def test_a_record_that_has_moved_is_not_sent_after_a_decision(three: Cluster, ma
     sent = [message for name, send in three.sent if name == "c" for message in messages(send)]
     entries = [entry for message in sent if isinstance(message, NameRequest) for entry in message.entries]
     assert NameAction.STORE not in {entry.action for entry in entries}
+
+
+def test_a_removal_keeps_only_the_later_allocation_of_a_key(three: Cluster) -> None:
+    """If the electors have missed the release of a key but not its next allocation, that allocation wins."""
+    three.allocate("c", "", replace(VM, at=1000))
+    three.run(2)
+    three.cut = {"c"}
+    three.answer("c", Release(key="vm"))
+    latest = three.allocate("c", "", replace(VM, at=1005))
+    three.crash("c")
+    three.cut = set()
+    three.lose(NameReply)  # so that the reconciliation cannot find the old record
+    three.start("c")
+    three.run(2)
+    three.crash("c")
+    three.lose()
+    remove(three, "c", "a")
+
+    kept = [(each.key, each.addresses) for each in allocations(three, "ab").values()]
+    assert kept == [("vm", latest.addresses)]

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from support.cluster import Cluster, MakeCluster, MakePool
+from support.cluster import Cluster, MakeCluster, MakePool, messages
 from weaveipam.core.protocol.effects import TakeNewIdentity
 from weaveipam.core.protocol.messages.names import NameRequest
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
+from weaveipam.core.protocol.messages.voting import Prepare
 from weaveipam.core.protocol.records import RecordKey
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released, Want
@@ -444,3 +445,22 @@ def test_a_starting_daemon_confirms_no_release_of_a_key_that_its_disk_lacks(thre
     assert isinstance(refusal, Refusal)
     assert refusal.reason is Reason.NOT_READY
     assert isinstance(three.responses[three.submit("c", Release(key="cni/gone"))], Released)
+
+
+def test_a_delayed_record_of_an_earlier_identity_gives_no_key_a_second_address(three: Cluster) -> None:
+    """The electors ignore a record that arrives after its node's next identity has read their records."""
+    three.delay = lambda _name, send: 8.0 * any(isinstance(each, NameRequest) for each in messages(send))
+    give(three, "c", "vm")
+    three.run(0.05)
+    three.delay = lambda _name, _send: 0.0
+    # Without ballots, the decision number in the delayed packets stays valid.
+    three.lose(Prepare)
+    three.lose_disk("c")
+    three.start("c")
+    three.run(5)
+    latest = give(three, "c", "vm")
+    three.run(5)
+    three.lose()
+    remove(three, "c", "a")
+
+    assert held(three, "abc") == {"vm": latest}

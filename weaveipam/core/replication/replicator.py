@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection
+from dataclasses import replace
 from itertools import islice
 from random import Random
 
@@ -117,8 +118,25 @@ class Replicator:
         if all(entry.action is NameAction.CHECK for entry in message.entries):  # COMPAT(0.5.0, running)
             self._reconciliation.compare([entry.record.place for entry in message.entries], now)
             return []
-        writes, reply = self._elector.handle(message, now)
+        writes, reply = self._elector.handle(self._without_late_records(header.sender, message), now)
         return [*writes] if reply is None else [*writes, SendMessage(header.endpoint, reply)]
+
+    def _without_late_records(self, sender: Peer, request: NameRequest) -> NameRequest:
+        """
+        Returns a request without its records of nameless allocations, if the sender has a later identity.
+
+        That identity reads the records only once, and may have allocated or released their keys since. A
+        delayed record would then come back as a second allocation when the sender is removed.
+        """
+        latest = self._membership.get(sender.name)
+        if latest is None or latest.peer <= sender:
+            return request
+        entries = (
+            entry
+            for entry in request.entries
+            if entry.action is not NameAction.STORE or is_name_place(entry.record.place)
+        )
+        return replace(request, entries=tuple(entries))
 
     def _send(self, elector: Peer, request: NameRequest, now: float) -> list[Step]:
         """Sends a request to a member, or handles it synchronously if that member is this daemon."""

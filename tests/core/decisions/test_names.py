@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
 from support.cluster import pool
@@ -105,3 +107,26 @@ def test_a_name_is_kept_until_a_later_decision_takes_it() -> None:
     config = ClusterConfig(4, (A,), POOLS, statements=(RingRuns(V6, runs),), kept=(first, second))
 
     assert config.still_kept == (first,)
+
+
+@pytest.mark.parametrize(
+    ("since", "generation", "origin", "is_kept"),
+    [(5, 0, "x", False), (9, 0, "x", True), (0, 0, "x", True), (5, 1, "x", True), (5, 0, "a", True)],
+    ids=["released", "same-second", "undated", "current-token", "other-node"],
+)
+def test_a_record_with_the_key_of_another_is_dropped_only_if_it_was_released(
+    since: int, generation: int, origin: str, *, is_kept: bool
+) -> None:
+    """A record is dropped only if it is older, has an outdated token, and comes from the same node."""
+    first, second = (
+        Allocation("vm", "default", (Assigned("p", Family.V4, part, 24, None),), durable=True, since=at)
+        for part, at in ((Range(1, 2), since), (Range(2, 3), 9))
+    )
+    records = [
+        NameRecord(V4, Range(1, 2), Token(generation, 0), first, origin=origin),
+        NameRecord(V4, Range(2, 3), Token(1, 0), second, origin="x"),
+    ]
+
+    kept = orphaned_allocations(records, {V4: Ring.of([run(Range(0, 9), X, generation=1)])}, {X})
+
+    assert kept == ((first, second) if is_kept else (second,))

@@ -23,6 +23,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from heapq import nlargest
 from itertools import chain, cycle, pairwise
 from operator import attrgetter
+from typing import NamedTuple
 
 from ring.address import Family, Range, meeting, subtract
 from ring.ring import EMPTY, Peer, Ring, Run, Token
@@ -100,17 +101,26 @@ def assign_ranges(owner: Peer, spans: Iterable[RingRanges], generation: int) -> 
         yield RingRuns(span.ring, tuple(runs))
 
 
+class _Orphan(NamedTuple):
+    """An allocation in a record of a removed member."""
+
+    allocation: Allocation
+    is_current: bool
+    """Whether the record has the ring's token. A release raises that token, but so does coalescing."""
+    origin: Peer | None
+    """The owner, if the key is an ordinary key of the owner's node, and otherwise None."""
+
+
 def orphaned_allocations(
     records: Iterable[NameRecord], rings: Mapping[RingId, Ring], removed: Collection[Peer]
 ) -> tuple[Allocation, ...]:
     """
     Returns the sticky names and durable allocations that removed members had, or were transferring.
 
-    If a release has not reached the electors, two records can contain the same address. The later record then
-    wins.
+    If a release has not reached the electors, two records can contain the same address or the same key. The
+    later record then wins.
     """
-    # Each entry is (whether the record's token is current, when it was allocated, the allocation).
-    candidates: list[tuple[bool, int, Allocation]] = []
+    candidates: list[_Orphan] = []
     for record in records:
         run = rings.get(record.ring, EMPTY).at(record.address.start)
         if record.kept is None or run is None or not (run.owner in removed or run.author in removed):
@@ -120,13 +130,37 @@ def orphaned_allocations(
         # COMPAT(0.2.0, stored): electors of that release stored no ends, so their records (`number` 0) may be
         # stale. An address that a remaining member owns is then the only sign of a release.
         if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
-            # A release raises the ring's token, so a record whose token is still current ranks first.
-            candidates.append((run.token == record.token, record.kept.since, record.kept))
-    allocations = [allocation for _, _, allocation in candidates]
+            origin = run.owner if record.origin == run.owner.name else None
+            candidates.append(_Orphan(record.kept, run.token == record.token, origin))
+    candidates = _without_reallocated_keys(candidates)
+    allocations = [orphan.allocation for orphan in candidates]
     if _may_overlap(allocations):
-        ranked = sorted(candidates, key=lambda ranked: ranked[:2], reverse=True)
-        allocations = _without_overlaps(allocation for _, _, allocation in ranked)
+        ranked = sorted(candidates, key=lambda each: (each.is_current, each.allocation.since), reverse=True)
+        allocations = _without_overlaps(orphan.allocation for orphan in ranked)
     return tuple(sorted(allocations, key=_place_order))
+
+
+def _without_reallocated_keys(orphans: list[_Orphan]) -> list[_Orphan]:
+    """
+    Returns the orphans without those whose daemon has released the key and allocated it again.
+
+    Both the timestamps and the token must indicate the release. In doubt both allocations stay, because a
+    leak does less harm than a duplicate IP.
+    """
+    if len({orphan.allocation.key for orphan in orphans}) == len(orphans):
+        return orphans
+    latest = {
+        (origin, allocation.network, allocation.key): allocation.since
+        for allocation, _, origin in sorted(orphans, key=attrgetter("allocation.since"))
+    }
+
+    def was_released(orphan: _Orphan) -> bool:
+        allocation, is_current, origin = orphan
+        if origin is None or is_current or not allocation.since:
+            return False
+        return allocation.since < latest[origin, allocation.network, allocation.key]
+
+    return [orphan for orphan in orphans if not was_released(orphan)]
 
 
 def _may_overlap(allocations: Iterable[Allocation]) -> bool:

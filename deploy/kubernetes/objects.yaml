@@ -172,13 +172,13 @@ spec:
                   additionalProperties:
                     type: string
                 services:
-                  description: Makes this a pool for LoadBalancer Services instead of pods. In "local" (layer
-                    2) mode, one node responds to ARP and NDP for each address. In "remote" mode, all nodes
-                    have the address, for a BGP daemon to advertise. "auto" uses "local" for addresses in one
-                    of the node's subnets. With "none", the controller assigns the addresses, and no node
-                    announces them.
+                  description: Makes this a pool for LoadBalancer Services instead of pods. In "layer2" mode,
+                    one node responds to ARP and NDP for each address. In "local" mode, that node also adds
+                    the address to its interface. In "remote" mode, all nodes have the address, for a BGP
+                    daemon to advertise. "auto" uses "local" for addresses in one of the node's subnets. With
+                    "none", the controller assigns the addresses, and no node announces them.
                   type: string
-                  enum: [local, remote, auto, none]
+                  enum: [layer2, local, remote, auto, none]
                 serviceSelector:
                   description: A label selector for the Services that the pool serves.
                   type: string
@@ -187,8 +187,8 @@ spec:
                     Defaults to nodeSelector.
                   type: string
                 announcerInterfaces:
-                  description: The interfaces on which nodes announce local addresses, as names or as regular
-                    expressions for whole names. By default, all.
+                  description: The interfaces on which nodes announce layer 2 addresses, as names or as
+                    regular expressions for whole names. By default, all.
                   type: array
                   items:
                     type: string

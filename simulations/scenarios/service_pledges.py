@@ -5,6 +5,8 @@ The scenario plays the controller and the ledger. Other clients use a pool, whic
 `services`. From then on, they may allocate only after the pool has been marked as shared. As long as it is
 not marked, no member that has pledged the pool may have an address of such a client, because the controller
 would assign that address to a Service if the member were down.
+
+Meanwhile the pool changes between `local` and `layer2`, which a member of the previous release must prevent.
 """
 
 from __future__ import annotations
@@ -14,14 +16,18 @@ from itertools import count
 from random import Random
 from typing import TYPE_CHECKING
 
+from simulations.simulator.faults.upgrades import install
+from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.world.views import pools_of
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
 from weaveipam.core.protocol.requests.pledges import GetPledge, OpenServicePools, Pledge
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
+from weaveipam.core.protocol.values import Pool
 
 if TYPE_CHECKING:
     from simulations.simulator.simulated_stage import SimulatedStage
@@ -51,6 +57,27 @@ def play(stage: SimulatedStage) -> None:
         stage.start(*stage.names)
         stage.settle()
         _Round(stage).play()
+    for wire, mode in ((PREVIOUS, ""), (WIRE, "layer2")):
+        install(stage.fault_state, stage.world.machines[stage.names[-1]], wire)
+        stage.start(stage.names[-1])
+        stage.settle()
+        _configure(stage, stage.names[0], services="layer2")
+        stage.settle()
+        modes = {_pool_at(stage, name).services for name in stage.names}
+        stage.claim("a pool gets the mode layer2 exactly if all members support it", modes == {mode})
+
+
+def _pool_at(stage: SimulatedStage, at: str) -> Pool:
+    machine = stage.world.machines[at]
+    stage.wait(lambda: machine.idle, RESPONSE_S)
+    return next(pool for pool in pools_of(machine) if pool.name == POOL_NAME)
+
+
+def _configure(stage: SimulatedStage, at: str, **settings: str) -> None:
+    wanted = parse_pool({"name": POOL_NAME, "ranges": [RANGE], "manual": True, **settings})
+    change = ChangePool(POOL_NAME, _pool_at(stage, at), wanted, wait_s=RESPONSE_S)
+    stage.fault_state.change_pool(stage.world.machines[at], change)
+    stage.wait(lambda: not stage.fault_state.changes_in_progress, RESPONSE_S)
 
 
 class _Round:
@@ -69,10 +96,10 @@ class _Round:
         stage, rng = self._stage, self._rng
         if rng.random() < 1 / 2:
             self._allocate(rng.choice(stage.names))
-        self._configure(services="local")
+        self._choose_mode(stage.names[0])
         for _ in range(STEPS):
             steps = [self._collect, self._allocate, self._restart, self._isolate, self._release_all]
-            rng.choices(steps, [3, 3, 1, 1, 1])[0](rng.choice(stage.names))
+            rng.choices([*steps, self._choose_mode], [3, 3, 1, 1, 1, 1])[0](rng.choice(stage.names))
             is_safe = self._is_shared or self._pledged.isdisjoint(self._held.values())
             stage.claim("no member has another client in a pool that it has pledged", is_safe)
         stage.heal()
@@ -81,16 +108,10 @@ class _Round:
         stage.claim("all members of a healthy cluster pledge", self._pledged == set(stage.names))
         for name in stage.names:
             self._release_all(name)
-        self._configure()
+        _configure(stage, stage.names[0])
 
-    def _configure(self, **settings: str) -> None:
-        stage = self._stage
-        machine = stage.world.machines[stage.names[0]]
-        stage.wait(lambda: machine.idle, RESPONSE_S)
-        base = next(pool for pool in pools_of(machine) if pool.name == POOL_NAME)
-        wanted = parse_pool({"name": POOL_NAME, "ranges": [RANGE], "manual": True, **settings})
-        stage.fault_state.change_pool(machine, ChangePool(POOL_NAME, base, wanted, wait_s=RESPONSE_S))
-        stage.wait(lambda: not stage.fault_state.changes_in_progress, RESPONSE_S)
+    def _choose_mode(self, at: str) -> None:
+        _configure(self._stage, at, services=self._rng.choice(("local", "layer2")))
 
     def _collect(self, at: str) -> None:
         own = self._ask(at, GetPledge())

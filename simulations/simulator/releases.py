@@ -48,5 +48,5 @@ RELEASES: dict[Release, Wire] = {
     "newer": Strict(Schema(WIRE_VERSION + 1, since=_SINCE)),
 }
 """The wire format of each simulated release."""
-PREVIOUS = Strict(SCHEMA)  # 0.5.0 has the same wire version
+PREVIOUS = Strict(Schema(WIRE_VERSION - 1))
 """The wire format of the actual previous release."""

@@ -19,9 +19,9 @@ import pytest
 
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
-from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
+from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, HttpError, Process
 from simulations.testbeds.hosts.relay import Relay
-from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, check_out
+from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, check_out
 from weaveipam import AsyncClient, Client, IncompleteError
 from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.storage.store import STORE_NAME, Store
@@ -187,6 +187,27 @@ def test_a_cluster_is_shared_with_the_previous_release(
     assert not any(host.events("wire-version") for host in hosts)
 
 
+def test_layer2_waits_for_the_upgrade_and_is_local_after_a_rollback(
+    make_hosts: MakeHosts, previous: Path
+) -> None:
+    """0.6.0 blocks the mode `layer2`, and reads it as `local` from its disk and from other members."""
+    a, b, c = hosts = make_hosts("ab")
+    run({a: None, b: previous})
+    pool = {"name": "lan", "ranges": ["192.0.2.0/28"], "services": "layer2"}
+    with pytest.raises(HttpError, match=r"on every member\. Upgrade b\."):
+        a.ask("POST", "/v1/pools", pool)
+    run({b: None})
+    a.ask("POST", "/v1/pools", pool)
+    b.wait(lambda: "lan" in b.pools(), "aware of the pool")
+
+    run({b: previous, c: previous})
+    create_pool(b, 1, hosts)
+
+    modes = [host.ask("GET", "/v1/pools")[0]["definition"]["services"] for host in hosts]
+    assert modes == ["layer2", "local", "local"]
+    assert not any(host.events("wire-version") for host in hosts)
+
+
 def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
     """The age of a name that 0.2.0 stored begins with the upgrade, and survives a restart."""
     a, b, c = hosts = make_hosts("abc")
@@ -322,7 +343,7 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
     assert address == b.use("db") == c.use("db")
 
 
-@pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, PREVIOUS])
+@pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, PREVIOUS])
 def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: SourcesOf, commit: str) -> None:
     """
     Daemons upgraded together keep identities, allocations and names.

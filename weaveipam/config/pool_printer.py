@@ -11,6 +11,7 @@ from weaveipam.config.pool_settings import RANGE_SETTINGS, SETTINGS
 from weaveipam.config.pools import has_subnets
 from weaveipam.config.range_drafts import cidr_length, written_of
 from weaveipam.core.protocol.values import (
+    LAYER2_LABEL,
     NO_ATTRIBUTES,
     Attributes,
     Pool,
@@ -58,6 +59,30 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         if value not in (setting.default, "", (), [], {}):
             table[key] = list(value) if isinstance(value, tuple) else value
     return table | gateway
+
+
+def with_stored_mode(table: dict[str, Any]) -> dict[str, Any]:
+    """
+    Returns a pool's table with the mode `layer2` as 0.6.0 shows it: `local`, and `LAYER2_LABEL`.
+
+    COMPAT(0.6.0, running): that release's controller fails on a pool with an unknown mode, and a rollback
+    usually replaces the controller before the daemon on its node.
+    """
+    if table.get("services") != "layer2":
+        return table
+    return {**table, "services": "local", "labels": {**table.get("labels", {}), LAYER2_LABEL: "true"}}
+
+
+def with_real_mode(table: dict[str, Any]) -> dict[str, Any]:
+    """Reverses `with_stored_mode`."""
+    labels = dict(table.get("labels", {}))
+    marker = labels.pop(LAYER2_LABEL, None)
+    if marker is None:
+        return table
+    result = {key: value for key, value in table.items() if key != "labels"}
+    if (table.get("services"), marker) == ("local", "true"):
+        result["services"] = "layer2"
+    return {**result, "labels": labels} if labels else result
 
 
 def _range_entry(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:

@@ -244,10 +244,12 @@ _SETTINGS = (
     Setting(
         "services",
         Type.TEXT,
-        "--services local|remote|auto|none",
-        "Use the pool for LoadBalancer Services instead of pods, in local (layer 2), remote (routed) or auto "
-        "mode. With none, Services get addresses that no node announces.",
-        choices=("local", "remote", "auto", "none"),
+        "--services layer2|local|remote|auto|none",
+        "Use the pool for LoadBalancer Services instead of pods. With layer2, one node responds to ARP and "
+        "NDP for each address. With local, that node also adds the address to its interface. Use remote for "
+        "routed addresses, or auto for local and remote ones. "
+        "With none, Services get addresses that no node announces.",
+        choices=("layer2", "local", "remote", "auto", "none"),
     ),
     Setting(
         "service_selector",

@@ -27,6 +27,7 @@ from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     FAST_FAILOVER_LABEL,
     INTERFACES_LABEL,
+    LAYER2_LABEL,
     MASQUERADE_LABEL,
     RESTRICTED_LABEL,
     SERVICES_LABEL,
@@ -40,7 +41,7 @@ from weaveipam.core.protocol.values import (
 KEYS = tuple(SETTINGS)
 NON_SUBNET_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """The pool kinds that are not subnets. By default, they have no gateway and `set_aside` is off."""
-_NO_SERVICES = "the pool serves no Services. Add services, for example local"
+_NO_SERVICES = "the pool serves no Services. Add services, for example layer2"
 
 
 def parse_pools(where: str, tables: Sequence[Mapping[str, Any]], problems: list[str]) -> tuple[Pool, ...]:
@@ -152,8 +153,12 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
     labels = table.pairs("labels")
     for problem in labels_problems(labels):
         table.reject("labels", problem)
+    # COMPAT(0.6.0, stored): that release exports the label like a user's, but only `services` sets the mode.
+    labels = {key: text for key, text in labels.items() if key != LAYER2_LABEL}
     if mode := table.text("services") or labels.get(SERVICES_LABEL):
-        labels = {**labels, SERVICES_LABEL: mode}
+        labels[SERVICES_LABEL] = mode
+        if mode == "layer2":
+            labels |= {SERVICES_LABEL: "local", LAYER2_LABEL: "true"}
         services = SETTINGS["services"]
         services.check_choice(table, mode)
         if mode in services.choices and table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:

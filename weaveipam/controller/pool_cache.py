@@ -24,6 +24,7 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
+from weaveipam.config.pool_printer import with_real_mode
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import (
     AddressSet,
@@ -281,6 +282,7 @@ class PoolCache:
 
     def _store(self, name: str, table: Table | None) -> bool:
         """Stores a table, or removes it if `table` is None. Returns whether anything changed."""
+        table = table and with_real_mode(table)
         if table == self.tables.get(name):
             return False
         if table is None:

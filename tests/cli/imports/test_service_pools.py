@@ -55,3 +55,13 @@ def test_pools_that_cannot_be_created(place: Path, more: list[str]) -> None:
     status, rows = imported(place, "".join(POOL.format(*each) for each in pools.items()) + ALL, *more)
     assert (status, [name for name in rows if rows[name]["outcome"] != "failed"]) == (1, ["a"])
     assert "a pool for pods has this name" in rows["p"]["detail"]
+
+
+def test_layer2_is_an_option(place: Path) -> None:
+    """Only `--layer2` selects that mode, and only for layer 2 pools. Without it, the output suggests it."""
+    pool = POOL.format("vlan", "198.18.0.0/28")
+    words = ["--socket", str(place), "import", "metallb", "-", "--dry-run"]
+    for text, more, mode in ((ALL, [], "local"), (ALL, ["--layer2"], "layer2"), ("", ["--layer2"], "none")):
+        output = CliRunner().invoke(program, [*words, *more], input=pool + text).stdout
+        assert f"services: {mode}" in output
+        assert ("--layer2" in output) is (mode == "local")

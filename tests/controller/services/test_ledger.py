@@ -18,7 +18,7 @@ from support.balancing import addresses_of
 from support.manager import managing
 from support.mutation import Mutation
 from support.pledging import ADDRESSES, POOL, Lan, pledging
-from support.releases import PREVIOUS, check_out, controller_of
+from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
@@ -214,7 +214,7 @@ async def test_the_pledge_of_a_former_member_is_removed(any_kubeconfig: Path, tm
 
 async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiServer, tmp_path: Path) -> None:
     """The entries and pledges of 0.5.0 still count, and 0.5.0 respects the entries of this release."""
-    previous = check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni")
+    previous = check_out(RELEASE_0_5, tmp_path / "previous", "weaveipam", "ring", "cni")
     async with pledging(own_api_server.kubeconfig, "abc", tmp_path, "upgrade", previous) as lan:
         cluster, running, lost = lan.cluster, lan.daemons[:2], lan.daemons[2]
 

@@ -13,7 +13,7 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.kubernetes_page import ROOT, Kubectl, sections
-from support.releases import PREVIOUS, check_out, controller_of
+from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.services.service import ADDRESSES, RE_EVALUATE, REQUEST_RECORD, SHARING
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.daemon.findings import Finding
@@ -132,7 +132,7 @@ async def test_an_upgrade_and_a_rollback_move_no_address(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
     """Requests that 0.5.0 ignored or rejected get a warning, and take effect only when the user acts."""
-    previous = check_out(PREVIOUS, tmp_path / "previous", "weaveipam", "ring", "cni")
+    previous = check_out(RELEASE_0_5, tmp_path / "previous", "weaveipam", "ring", "cni")
     async with serving_services(any_kubeconfig, daemon, "upgrade") as cluster:
         async with running_release(previous, cluster):
             await cluster.make(GROUPS, "default", {"local": v4("192.0.2.16/28")})

@@ -16,8 +16,8 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
 WIRES = {version: Wire(Schema(version, since=SINCE)) for version in (1, 2, 3)}
-PRODUCT = {version: Wire(Schema(version)) for version in (WIRE_VERSION - 1, WIRE_VERSION)}
-"""The wire formats of the previous release and of this one."""
+PRODUCT = {version: Wire(Schema(version)) for version in (3, 4, WIRE_VERSION)}
+"""The wire formats of 0.2.0, of 0.6.0 and of this release."""
 
 
 def start(cluster: Cluster, name: str, version: int, wires: Mapping[int, Wire] = WIRES) -> None:
@@ -77,7 +77,7 @@ def advice(cluster: Cluster, name: str) -> set[str]:
 
 def test_a_daemon_of_0_2_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A 0.2.0 daemon and a current one reject each other's packets, although this release reads version 3."""
-    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
+    made = three(cluster, make_pool, 3, PRODUCT)
     made.crash("a")
     start(made, "a", WIRE_VERSION, PRODUCT)
     made.run(30)
@@ -92,7 +92,7 @@ def test_a_daemon_of_0_3_is_reported_until_its_upgrade(cluster: MakeCluster, mak
     """
     A 0.3.0 daemon is reported until it is upgraded.
 
-    Current daemons are never reported, although their first packets have wire version 3.
+    Current daemons are never reported, although their first packets have the wire version of 0.3.0.
     """
     made = three(cluster, make_pool, WIRE_VERSION, PRODUCT)
     assert WIRE_VERSION - 1 in {send.packet[0] for _, send in made.sent}
@@ -109,6 +109,18 @@ def test_a_daemon_of_0_3_is_reported_until_its_upgrade(cluster: MakeCluster, mak
     made.reports.clear()
     made.run(REPORT_INTERVAL_S + 5)
     assert "wire-version" not in made.events()
+
+
+def test_the_first_packets_of_0_6_are_read(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A restarted 0.6.0 daemon writes wire version 3, and none of those packets is rejected."""
+    made = three(cluster, make_pool, WIRE_VERSION, PRODUCT)
+    made.crash("b")
+    start(made, "b", 4, PRODUCT)
+    made.run(3)
+
+    assert 3 in {send.packet[0] for _, send in made.sent}
+    assert not {"version-shown", "wire-version"} & (made.events("a") | made.events("c"))
+    assert made.status("b").members_alive == 3
 
 
 def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> None:
@@ -158,7 +170,7 @@ def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> Non
         wire = Wire(Schema(version))
         header = Header(bytes(8), before.peer._replace(name="x"), Endpoint("x", 1), version)
         effects = node.receive(wire.current.encode_packet(header, ()), header.endpoint, made.now)
-        is_answered = version in {WIRE_VERSION - 2, WIRE_VERSION + 1}
+        is_answered = version <= WIRE_VERSION - 2 or version == WIRE_VERSION + 1
         assert is_answered or all(isinstance(effect, Report | HangUp) for effect in effects)
 
     assert made.status("a") == before

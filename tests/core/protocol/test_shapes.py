@@ -9,7 +9,13 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION
 
-SHAPES = {1: "0ae1a28d6cee9564", 2: "11c941f6e7528f51", 3: "e54d3197e4d425d9", 4: "dc7b273ff3bbd598"}
+SHAPES = {
+    1: "0ae1a28d6cee9564",
+    2: "11c941f6e7528f51",
+    3: "e54d3197e4d425d9",
+    4: "dc7b273ff3bbd598",
+    5: "dc7b273ff3bbd598",
+}
 """
 Digests of the messages' shapes, by version.
 

@@ -65,7 +65,7 @@ _AFTER_0_3 = (
 OUTDATED = codec.Wire(
     codec.Schema(since={**codec.SCHEMA.since, **dict.fromkeys(_AFTER_0_3.split(), codec.WIRE_VERSION + 1)})
 )
-"""The messages of 0.3.0, which is unsupported but has the wire version of this release."""
+"""The messages of 0.3.0, which is unsupported but has a wire version that this release reads."""
 
 MakeCluster: TypeAlias = "Callable[..., Cluster]"
 MakePool: TypeAlias = "Callable[..., Pool]"

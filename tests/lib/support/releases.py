@@ -19,8 +19,10 @@ RELEASE_0_3 = "f4442af3"
 """The commit of 0.3.0."""
 RELEASE_0_4 = "b0373b4b"
 """The commit of 0.4.0."""
-PREVIOUS = "01970ac9"
-"""The commit of the previous release, 0.5.0."""
+RELEASE_0_5 = "01970ac9"
+"""The commit of 0.5.0."""
+PREVIOUS = "3fd71f4c"
+"""The commit of the previous release, 0.6.0."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

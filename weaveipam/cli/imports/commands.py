@@ -211,14 +211,20 @@ def from_whereabouts(
 
 
 @common(
-    "weaveipam import metallb metallb.yaml --dry-run",
+    "weaveipam import metallb metallb.yaml --layer2 --dry-run",
     "kubectl get ipaddresspools,l2advertisements,services -A -o yaml | weaveipam import metallb -",
     remote=False,
 )
 @imports.command("metallb")
 @_object_files
 @click.option("--dry-run", is_flag=True, help="Show the result for each pool, without creating it.")
-def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
+@click.option(
+    "--layer2",
+    is_flag=True,
+    help="Give layer 2 pools the mode layer2 instead of local. Like MetalLB, nodes then add the "
+    "addresses to no interface.",
+)
+def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool) -> None:
     """
     Import MetalLB's address pools as pools for Services.
 
@@ -233,7 +239,7 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
         if not files:
             with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _load_objects((), {"Service": ("v1",)})
-        conversion = metallb.read_metallb(objects)
+        conversion = metallb.read_metallb(objects, layer2=layer2)
     create_pools(conversion, dry_run=dry_run)
 
 

@@ -30,6 +30,7 @@ from weaveipam.controller.pools.spec import address_set, camel, object_name, poo
 from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_name_addresses
+from weaveipam.core.protocol.values import LAYER2_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object
@@ -77,6 +78,16 @@ async def _check_crd(client: Client) -> None:
     spec_fields = schema["properties"]["spec"]["properties"]
     if missing := listed([key for key in map(camel, KEYS) if key not in spec_fields]):
         raise ConfigError(f"the WeavePool CRD lacks {missing}. Apply the manifest of this version")
+
+
+def _was_rolled_back(item: Object) -> bool:
+    """
+    Returns whether a WeavePool's pool was in `layer2` mode when an earlier release took over.
+
+    COMPAT(0.6.0, stored): that release's controller rewrites the spec to `local` with `LAYER2_LABEL`. The
+    mode must not return unasked with the next upgrade, because it may have been the reason for the rollback.
+    """
+    return LAYER2_LABEL in (item.get("spec") or {}).get("labels", ())
 
 
 class PoolController:
@@ -166,6 +177,9 @@ class PoolController:
             await self._reconcile_missing(key)
             return DONE
         self._deletions.deleted.pop(key, None)  # the object has been created again
+        if _was_rolled_back(item):
+            # This counts as an edit, so the mode in the spec replaces that of the pool.
+            item = await self._objects.patch(item, {"spec": {"labels": {LAYER2_LABEL: None}}})
         pool = pool_name(item)
         first = self._index.of(pool)[0]
         if first != key:
@@ -242,7 +256,7 @@ class PoolController:
 
     def _is_edited(self, pool: str) -> bool:
         items = map(self._objects.objects.get, self._index.of(pool))
-        return any(item and self._sync.is_edited(item) for item in items)
+        return any(item and (self._sync.is_edited(item) or _was_rolled_back(item)) for item in items)
 
     def _is_pool_deleted(self, item: Object, pool: str) -> bool:
         """Returns whether a WeavePool's pool has been deleted by other means, such as the CLI."""

@@ -460,7 +460,7 @@ class _Decision:
                 raise WaitError("InvalidMultiPool", message)
             for subrange in (subrange for subrange in source.subranges if subrange.family in families):
                 if not any(ip in subrange for ip in self._plan.addresses):
-                    if source.mode == "local" and not self._has_node_in_subnet(subrange):
+                    if source.mode in {"layer2", "local"} and not self._has_node_in_subnet(subrange):
                         self._plan.topics.append(topics.NODES)
                     elif not (
                         self._add_preallocated_or_previous(source, [subrange])

@@ -166,7 +166,7 @@ class Catalog:
             raise WaitError(
                 "NoPool",
                 "no pool serves this Service, and there is no group "
-                f"default{self._why_invalid(DEFAULT_GROUP)}. Create a WeavePool with `services: local`, or "
+                f"default{self._why_invalid(DEFAULT_GROUP)}. Create a WeavePool with `services: layer2`, or "
                 f"specify a pool in the annotation {POOLS}. To see what a new pool waits for: kubectl get "
                 "weavepools -o wide",
                 topics.namespace(service.key[0]),

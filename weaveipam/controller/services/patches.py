@@ -51,6 +51,8 @@ _CONDITIONS = (
 )
 BRAND = "PureLB"
 """The value of `ALLOCATED_BY`. PureLB recognizes no other value, and users must be able to switch back."""
+_POOL_TYPES = {"layer2": "local", "local": "local", "remote": "remote"}
+"""The value of PureLB's annotation `POOL_TYPE` for each mode that has one."""
 _ADDRESS_ANNOTATIONS = (ALLOCATED_BY, ALLOCATED_FROM, ALLOCATED_FOR, POOL_TYPE, SKIP_DAD, ANNOTATION)
 _PURELB_ANNOUNCING_PREFIX = "purelb.io/announcing"
 """The prefix of the annotations in which PureLB recorded the announcing node. Nothing updates them now."""
@@ -84,7 +86,7 @@ def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
         ALLOCATED_BY: BRAND,
         ALLOCATED_FROM: names or before.get(ALLOCATED_FROM, ""),
         ALLOCATED_FOR: _served_request(service, plan),
-        POOL_TYPE: entries[0].mode if entries[0].mode in {"local", "remote"} else "",
+        POOL_TYPE: _POOL_TYPES.get(entries[0].mode, ""),
         SKIP_DAD: "true" if any(entry.skips_dad for entry in entries) else "",
         ANNOTATION: text_of(entries),
     }

@@ -54,7 +54,7 @@ class Versions:
         Returns whether the sender of a readable packet runs 0.2.0, and must therefore be rejected.
 
         This checks the highest version that the sender supports. The version of the packet itself proves
-        nothing, because 0.5.0 also writes the wire version of 0.2.0 until it knows the receiver.
+        nothing, because 0.6.0 also writes the wire version of 0.2.0 until it knows the receiver.
         """
         return header.max_version == VERSION_OF_0_2 < self._wire.current.version
 
@@ -97,7 +97,7 @@ class Versions:
         """
         Returns an error report if a message proves that its sender runs 0.3.0.
 
-        That release has the same wire version as this one, and only its `Candidacy` distinguishes it from
+        That release has the same wire version as 0.6.0, and only its `Candidacy` distinguishes it from
         0.4.0. Its packets are still processed, because a decision needs its promise in order to clear the
         marks of absent members.
         """

@@ -71,12 +71,19 @@ from weaveipam.core.protocol.requests.history import HistoryEntry
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, Pool, RingId
 from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
-WIRE_VERSION = 4
+WIRE_VERSION = 5
 """
 The current wire version, which is the first byte of a packet's content.
 
 It must stay below 128, because `gossip.seal` uses the high bit to identify encrypted packets. Only this
-version and the previous one can be read.
+version and the previous one can be read, apart from `_ALSO_READ`.
+"""
+_ALSO_READ = {5: (3,)}
+"""
+The older versions that a wire version reads but never writes.
+
+COMPAT(0.6.0, running): that release writes version 3 until it has heard from a peer. If those packets were
+dropped, its first probe of each member would fail after every restart.
 """
 
 CHECKSUM_BYTES = 4
@@ -406,6 +413,7 @@ class Wire:
         self.previous = PacketCodec(schema, schema.version - 1) if schema.version > 1 else self.current
         """The previous version (if there is one), for all other peers."""
         self._versions = sorted({self.previous.version, self.current.version})
+        self._readable = {*self._versions, *_ALSO_READ.get(schema.version, ())}
 
     def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
         """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
@@ -426,7 +434,7 @@ class Wire:
             raise PeerError(f"packet of {len(content)} bytes")
         try:
             entries = _split_entries(content[1:])
-            if content[0] in self._versions:
+            if content[0] in self._readable:
                 # Decode both versions with the current dialect. The checksum does not cover the version byte,
                 # so a flipped bit there must not cause fields to be dropped.
                 return self.current.decode_entries(entries)

@@ -112,6 +112,8 @@ class KnownPeer:
     raises_counter: ClassVar[bool] = False
     peer: Peer
     endpoint: Endpoint
+    max_version: int = 0
+    """The peer's highest wire version, or 0 if it is unknown."""
 
     @property
     def record_key(self) -> RecordKey:

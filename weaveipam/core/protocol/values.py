@@ -189,6 +189,12 @@ The label that marks a pool for Kubernetes Services. Its value specifies how nod
 
 A Service pool is `manual`, which keeps pods out of it, and its `pod_selector` selects Services.
 """
+LAYER2_LABEL = "weaveipam.io/layer2"
+"""
+If `true`, and `SERVICES_LABEL` is `local`, the pool's mode is `layer2`.
+
+COMPAT(0.6.0, stored): that release does not announce an unknown mode, but announces such a pool as `local`.
+"""
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
 """Whether traffic from a pool's pods to other networks is masqueraded: `true` or `false`."""
 ANNOUNCERS_LABEL = "weaveipam.io/announcer-selector"
@@ -216,7 +222,8 @@ _DIGITS_PER_LABEL = 62
 def is_setting(key: str) -> bool:
     """Returns whether a label stores a pool setting. Daemons that predate the setting preserve labels."""
     is_text = key.rpartition(".")[0] in {ANNOUNCERS_LABEL, INTERFACES_LABEL}
-    return is_text or key in {SERVICES_LABEL, MASQUERADE_LABEL, FAST_FAILOVER_LABEL, RESTRICTED_LABEL}
+    simple_keys = {SERVICES_LABEL, LAYER2_LABEL, MASQUERADE_LABEL, FAST_FAILOVER_LABEL, RESTRICTED_LABEL}
+    return is_text or key in simple_keys
 
 
 def text_labels(key: str, text: str) -> dict[str, str]:
@@ -371,8 +378,9 @@ class Pool:
 
     @property
     def services(self) -> str:
-        """The value of `SERVICES_LABEL`, or empty if this is not a Service pool."""
-        return self.label(SERVICES_LABEL)
+        """The mode in which nodes announce the addresses, or empty if this is not a Service pool."""
+        mode = self.label(SERVICES_LABEL)
+        return "layer2" if mode == "local" and self.label(LAYER2_LABEL) == "true" else mode
 
     @property
     def holds_services(self) -> bool:

@@ -62,6 +62,10 @@ BUGGY_BLOCKS_MAX = 4096
 """The most /24 blocks in a range with `avoidBuggyIPs`, because each block needs its own excluded range."""
 _BLOCK = 256
 _NAMESPACE_LABEL = "kubernetes.io/metadata.name"
+_LOCAL_ADVICE = (
+    "local adds each address to a node's interface. To announce as MetalLB does, import with --layer2, or "
+    "run `weaveipam pool change NAME --services layer2`"
+)
 _BGP_ADVICE = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
 
 
@@ -96,9 +100,11 @@ class _Advertisement(NamedTuple):
     """The interfaces on which to announce, or empty for all interfaces."""
 
 
-def read_metallb(objects: Sequence[Object]) -> Conversion:
+def read_metallb(objects: Sequence[Object], *, layer2: bool = False) -> Conversion:
     """
     Converts MetalLB's objects, checks the `loadBalancerClass` of Services, and ignores other objects.
+
+    Pools with only L2Advertisements get the mode `layer2` if that argument is set, and otherwise `local`.
 
     Raises:
         FormatError: there is no pool, or an object is invalid. MetalLB also rejects its entire configuration
@@ -125,6 +131,10 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
                 **_allocation_settings(item, gaps),
                 **_announcement_settings(item, by_pool[name], gaps),
             }
+        if settings["services"] == "local" and layer2:
+            settings["services"] = "layer2"
+        elif settings["services"] == "local":
+            facts["mode"] = _LOCAL_ADVICE
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
     return Conversion(tables, list(dict.fromkeys(gaps)), facts)
 

@@ -1,0 +1,139 @@
+"""The mode `layer2` through changes, upgrades and rollbacks, with real daemons and controllers of 0.6.0."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import aclosing
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.installation import NAMESPACE, apply
+from support.balancing import ServiceCluster, addresses_of, serving_services
+from support.patience import PATIENCE_S
+from support.pledging import ADDRESSES, POOL, RANGE, Lan, pledging
+from support.releases import PREVIOUS, check_out, controller_of
+from weaveipam.controller.pools.config_sync import FILE, NAME
+from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.controller.services.service import POOL_TYPE
+from weaveipam.kube.client import CONFIG_MAPS, Kind, Object
+from weaveipam.kube.discovery import APPLIED_POOLS
+from weaveipam.kube.service_status import SERVICES, announced_by
+from weaveipam.kube.watch import follow
+
+CURRENT = Path(__file__).parents[3]
+
+
+def modes_of(item: Object) -> list[str]:
+    """The mode of each address of a Service."""
+    return [entry.mode for entry in announced_by(item)]
+
+
+@pytest.mark.slow
+async def test_a_change_of_mode_is_one_status_write(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A Service goes directly from one mode to the other, and keeps its address."""
+    async with serving_services(any_kubeconfig, daemon, "modes") as cluster, asyncio.TaskGroup() as group:
+        daemon.ask("POST", "/v1/pools", {"name": POOL, "ranges": RANGE, "services": "local"})
+        await cluster.service("web")
+        statuses = [(await cluster.served("web", ADDRESSES[0]))["status"]]
+
+        async def record() -> None:
+            async with aclosing(follow(cluster.client, SERVICES, "modes")) as stream:
+                async for changes in stream:
+                    statuses.extend(it["status"] for it in changes.items if it["status"] != statuses[-1])
+
+        recording = group.create_task(record())
+        for mode in ("layer2", "local"):
+            daemon.ask("PATCH", f"/v1/pools/{POOL}", {"services": mode})
+            polling = cluster.polling()
+            while modes_of({"status": statuses[-1]}) != [mode]:
+                await polling.pause(statuses)
+            await cluster.settle()
+            assert (await cluster.item(SERVICES, "web"))["metadata"]["annotations"][POOL_TYPE] == "local"
+        recording.cancel()
+
+        assert [modes_of({"status": status}) for status in statuses] == [["local"], ["layer2"], ["local"]]
+        assert all(addresses_of({"status": status}) == ADDRESSES[:1] for status in statuses)
+
+
+async def until(cluster: ServiceCluster, kind: Kind, name: str, holds: Callable[[Object], object]) -> None:
+    """Waits in real time for a state of the object with this name, in any namespace."""
+    async with asyncio.timeout(2 * PATIENCE_S):
+        while True:
+            items = (await cluster.client.listing(kind)).items
+            if any(item["metadata"]["name"] == name and holds(item) for item in items):
+                return
+            await asyncio.sleep(0.2)
+
+
+async def until_mode(cluster: ServiceCluster, mode: str) -> None:
+    """Waits until the WeavePool and the Service have a mode, and checks the Service's address."""
+    await until(cluster, POOLS, POOL, lambda item: item["spec"]["services"] == mode)
+    await until(cluster, SERVICES, "web", lambda item: modes_of(item) == [mode])
+    assert addresses_of(await cluster.item(SERVICES, "web")) == ADDRESSES[:1]
+
+
+async def configure(cluster: ServiceCluster, mode: str) -> None:
+    """Sets the pool's mode in the daemons' ConfigMap, as Helm does."""
+    data = {FILE: f'[[pool]]\nname = "{POOL}"\nranges = ["{RANGE}"]\nservices = "{mode}"\n'}
+    await cluster.client.ensure(CONFIG_MAPS, NAME, NAMESPACE, {})
+    await cluster.client.patch(CONFIG_MAPS, NAME, {"data": data}, NAMESPACE)
+
+
+def install(lan: Lan, names: str, sources: Path | None) -> None:
+    """Restarts daemons with a release, one after the other."""
+    for daemon in lan.daemons:
+        if daemon.name in names:
+            daemon.terminate()
+            daemon.sources = sources
+            daemon.start()
+            daemon.wait_ready()
+
+
+@pytest.mark.root
+@pytest.mark.nightly
+@pytest.mark.parametrize("final_mode", ["local", "layer2"])
+async def test_an_upgrade_a_rollback_and_another_upgrade(
+    own_api_server: ApiServer, tmp_path: Path, final_mode: str
+) -> None:
+    """The mode waits for the last daemon, is `local` after a rollback, and returns only if configured."""
+    previous, kubeconfig = check_out(PREVIOUS, tmp_path / "previous"), own_api_server.kubeconfig
+    async with pledging(kubeconfig, "ab", tmp_path, "rollback", previous) as lan:
+        cluster, first = lan.cluster, lan.daemons[0]
+        await cluster.stop()
+        await apply(cluster.client, CURRENT / "deploy" / "services" / "node-rights.yaml")
+        await configure(cluster, "local")
+        await cluster.service("web")
+        with controller_of(previous, first, kubeconfig):
+            await until_mode(cluster, "local")
+            await until(cluster, CONFIG_MAPS, APPLIED_POOLS, lambda item: "applied" in item.get("data", ()))
+            await configure(cluster, "layer2")
+            await until(cluster, CONFIG_MAPS, APPLIED_POOLS, lambda item: item["data"]["problems"])
+        with controller_of(CURRENT, first, kubeconfig):
+            install(lan, "a", None)
+            await until(cluster, POOLS, POOL, lambda item: "Upgrade b." in str(item["status"]))
+            install(lan, "b", None)
+            await until_mode(cluster, "layer2")
+
+        await configure(cluster, "local")
+        install(lan, "b", previous)
+        older = lan.daemons[1]
+        older.wait(lambda: "'mode': 'local'" in str(older.ask("GET", "/v1/announcements")), "using local")
+        with controller_of(previous, first, kubeconfig):  # its daemon has not been rolled back yet
+            await until_mode(cluster, "local")
+            install(lan, "a", previous)
+            await cluster.service("new")
+            await until(cluster, SERVICES, "new", lambda item: modes_of(item) == ["local"])
+
+        await configure(cluster, final_mode)
+        with controller_of(CURRENT, first, kubeconfig):
+            await until(cluster, POOLS, POOL, lambda item: not item["spec"].get("labels"))
+            install(lan, "ab", None)
+            first.wait(
+                lambda: first.ask("GET", "/v1/pools")[0]["definition"]["services"] == final_mode, "set"
+            )
+            await until_mode(cluster, final_mode)
+        cluster.start()

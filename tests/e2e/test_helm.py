@@ -225,6 +225,18 @@ def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -
     assert "no-cert-reissue" in notes
 
 
+def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
+    """A pool in the values is `local` by default, and the notes omit MicroK8s's restarts for `layer2`."""
+    command = (
+        f"{INSTALL} --dry-run --set distribution=microk8s,podNetwork.enabled=false,services.enabled=true"
+    )
+    for mode, more in (("local", ""), ("layer2", ', "services": "layer2"')):
+        pools = f'[{{"name": "lan", "ranges": ["192.0.2.0/28"]{more}}}]'
+        output = user.run(f"{command} --set-json 'services.pools={pools}'")
+        assert f'services = "{mode}"' in output
+        assert ("no-cert-reissue" in output) is (mode == "local")
+
+
 def test_a_migration_needs_a_safe_method_of_calico(user: Administrator) -> None:
     """The chart rejects a migration while Calico would detect the tunnel's address as the node's."""
     daemons = "sed s/weaveipam-uninstall/calico-node/ deploy/kubernetes/uninstall/daemonset.yaml"

@@ -101,9 +101,9 @@ networkPolicy:
 # Assigns and announces external IPs for Services of type LoadBalancer.
 services:
   enabled: false
-  # Each pool has a name and the fields of a WeavePool's spec. `services` defaults to local (layer 2 mode).
-  # For example:
-  #   - {name: lan, ranges: [192.0.2.200-192.0.2.219]}
+  # Each pool has a name and the fields of a WeavePool's spec. `services` defaults to local, which needs
+  # the preparations in docs/services/local.md, so prefer layer2. For example:
+  #   - {name: lan, ranges: [192.0.2.200-192.0.2.219], services: layer2}
   pools: []
   # Lets nodes announce addresses despite the label node.kubernetes.io/exclude-from-external-load-balancers.
   announceFromControlPlane: false

@@ -2,7 +2,7 @@
 # The pool uses Talos's default pod CIDR.
 #
 # Also set `nodeIP.validSubnets` and `cluster.etcd.advertisedSubnets` to the nodes' subnet. Otherwise Talos
-# can mistake an address from another pool, or a Service address, for the node IP.
+# can mistake an address from another pool, or a `local` or `remote` Service address, for the node IP.
 resources:
   - ../../kubernetes
 configMapGenerator:

@@ -56,7 +56,7 @@ async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:
             await cluster.served("web", "192.0.2.200")
             await cluster.client.create(SERVICES, static, "manual")
             await cluster.served("shop", "192.0.2.210")
-            assert table_of(await cluster.client.get(POOLS, "lan"))["services"] == "local"
+            assert table_of(await cluster.client.get(POOLS, "lan"))["services"] == "layer2"
             for group in examples("ServiceGroup"):
                 assert source_from_group(
                     await cluster.make(GROUPS, group["metadata"]["name"], group["spec"])

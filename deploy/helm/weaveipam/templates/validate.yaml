@@ -164,7 +164,7 @@
       {{- if and (eq (get $env "IP" | toString) "autodetect") (eq $method "first-found") }}
         {{- fail (print
           "Calico detects node addresses with first-found, so it would take the tunnel's address. "
-          "Change its method first, as docs/services/announcing.md#run-beside-calico describes") }}
+          "Change its method first, as docs/services/local.md#run-beside-calico describes") }}
       {{- end }}
     {{- end }}
   {{- end }}

@@ -178,8 +178,7 @@ class PoolController:
             return DONE
         self._deletions.deleted.pop(key, None)  # the object has been created again
         if _was_rolled_back(item):
-            # This counts as an edit, so the mode in the spec replaces that of the pool.
-            item = await self._objects.patch(item, {"spec": {"labels": {LAYER2_LABEL: None}}})
+            item = await self._finish_rollback(item)
         pool = pool_name(item)
         first = self._index.of(pool)[0]
         if first != key:
@@ -197,6 +196,14 @@ class PoolController:
             return DONE
         self._delete_at.pop(key, None)
         return await self._reconcile_pool(key, item, pool)
+
+    async def _finish_rollback(self, item: Object) -> Object:
+        """Removes `LAYER2_LABEL` from a spec. That counts as an edit, so the pool gets the spec's mode."""
+        spec: Object = {"labels": {LAYER2_LABEL: None}}
+        # `ConfigSync` may regard the mode as applied, and would then never restore it.
+        if self._config.configured_mode(pool_name(item)) == "layer2":
+            spec["services"] = "layer2"
+        return await self._objects.patch(item, {"spec": spec})
 
     async def _reconcile_pool(self, key: Key, item: Object, pool: str) -> Result:
         """Syncs a pool with its WeavePool, and deletes both if the WeavePool is marked for deletion."""

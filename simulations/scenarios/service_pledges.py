@@ -65,6 +65,7 @@ def play(stage: SimulatedStage) -> None:
         stage.settle()
         modes = {_pool_at(stage, name).services for name in stage.names}
         stage.claim("a pool gets the mode layer2 exactly if all members support it", modes == {mode})
+    _configure(stage, stage.names[0])
 
 
 def _pool_at(stage: SimulatedStage, at: str) -> Pool:

@@ -540,11 +540,11 @@ class TestNewerDaemons:
         with pytest.raises(PeerError, match="Ping is not an array of at least 3"):
             codec.decode_packet(packet(RAW_HEADER, RAW_PING[:-3]))
 
-    @pytest.mark.parametrize("version", [0, 1, 2, 5, 0x91, 255])
+    @pytest.mark.parametrize("version", [0, 1, 2, 6, 0x91, 255])
     def test_another_version_is_refused(self, version: int) -> None:
         """A packet of another wire version is rejected, naming that version and the supported ones."""
         with pytest.raises(
-            PeerError, match=f"^wire version {version} is not supported; this daemon supports 3 and 4$"
+            PeerError, match=f"^wire version {version} is not supported; this daemon supports 4 and 5$"
         ):
             codec.decode_packet(packet(RAW_HEADER, version=version))
 

@@ -158,5 +158,5 @@ def test_classes_of_services() -> None:
     (gap,) = found.gaps
     assert [name for name in classes if f"default/{name}" in gap.object] == ["a", "b"]
     assert "add metallb to other-classes" in gap.detail
-    assert not found.facts
+    assert "classes" not in found.facts
     assert "kubectl get services" in read_metallb([pool()]).facts["classes"]

@@ -244,6 +244,13 @@ def test_foreign_changes_are_repaired(node: Node, client: str, change: str) -> N
         assert ping(client, address, PATIENCE_S) is not None
 
 
+def test_a_saved_ruleset_loads(node: Node) -> None:
+    """Our tables do not break a firewall that an administrator has saved with `nft list ruleset`."""
+    node.reconcile(layer2(V4))
+
+    assert not run(node.namespace, "nft", "flush ruleset\n" + run(node.namespace, "nft", "list ruleset"))
+
+
 def test_the_rules_do_not_depend_on_the_addresses(node: Node) -> None:
     """Thousands of addresses change no rule, and do not make the firewall thread check its chains."""
     choices = [

@@ -166,7 +166,7 @@ def _arp_rules(set_name: str, hardware: bytes) -> tuple[Rule, list[Rule]]:
         # Another host's gratuitous ARP needs no reply, and `conflict_watch` must receive it.
         is_arp + is_in(_ARP_SENDER, set_name) + nft.ACCEPT,
         is_arp
-        + assign(_RECEIVER, _ARP_SENDER_MAC)
+        + assign(_RECEIVER, _SENDER)
         + assign(_ARP_OPERATION, packets.REPLY.to_bytes(2))
         + assign(_ARP_TARGET_MAC, _ARP_SENDER_MAC)
         + assign(_ARP_SENDER_MAC, hardware)

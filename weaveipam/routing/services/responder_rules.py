@@ -6,6 +6,7 @@ Builds the two nftables tables that announce `layer2` addresses. This module per
 
 The addresses are set elements, so their number affects neither the rules nor the cost of a packet. Every rule
 also requires the *lease*, a set element that expires, so tables that nobody maintains do nothing.
+Rules repeat their protocol's match, because `nft list ruleset` needs it to print the names of the fields.
 """
 
 from __future__ import annotations
@@ -177,13 +178,12 @@ def _arp_rules(set_name: str, hardware: bytes) -> tuple[Rule, list[Rule]]:
 def _ndp_rules(set_name: str, hardware: bytes) -> tuple[Rule, list[Rule]]:
     """Returns the match for a solicitation, and the rules that turn it into an advertisement (RFC 4861)."""
     is_ipv6 = equals(nft.ETHER_PROTOCOL, packets.IPV6.to_bytes(2))
-    is_request = (
+    is_solicitation = (
         is_ipv6
         + equals(nft.IP_PROTOCOL, bytes([socket.IPPROTO_ICMPV6]))
         + equals(_ICMP_TYPE, bytes([packets.SOLICITATION]))
-        + is_in(_TARGET, set_name)
-        + equals(_HOP_LIMIT, bytes([packets.HOPS]))
     )
+    is_request = is_solicitation + is_in(_TARGET, set_name) + equals(_HOP_LIMIT, bytes([packets.HOPS]))
     return is_request, [
         is_ipv6
         + assign(_RECEIVER, _SENDER)
@@ -201,7 +201,9 @@ def _ndp_rules(set_name: str, hardware: bytes) -> tuple[Rule, list[Rule]]:
         + differs(_LENGTH, _OPTION.offset.to_bytes(2))
         + equals(_OPTION_SIZE, b"\1")
         + assign(_OPTION, packets.TARGET_OPTION + hardware),
-        is_ipv6 + assign(_SOURCE, _TARGET) + assign(_TYPE_AND_CODE, bytes([packets.ADVERTISEMENT, 0])),
+        is_solicitation
+        + assign(_SOURCE, _TARGET)
+        + assign(_TYPE_AND_CODE, bytes([packets.ADVERTISEMENT, 0])),
     ]
 
 

@@ -174,6 +174,7 @@ def diagnose(facts: Facts) -> list[Report]:
         _check_duplicates,
         _check_pod_firewall,
         _check_service_firewall,
+        _check_ipvs_firewall,
         _check_tunnel_firewall,
         _check_gossip_firewall,
     )
@@ -441,15 +442,6 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
 
 
 def _check_service_firewall(facts: Facts) -> Iterator[Report]:
-    for group in _ipvs_packets(facts):
-        if facts.drops.keys() >= set(group):
-            packet, drop = group[0], facts.drops[group[0]]
-            why = (
-                f"{drop.place} drops packets to port {packet.port}/{packet.protocol} of the Service address "
-                f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
-                f"Let them pass on all nodes: {for_service_port(drop, packet)}"
-            )
-            yield Report.warning("firewall-drops-services", why=why)
     for group in _client_packets(facts):
         if group and facts.drops.keys() >= set(group):
             drop = facts.drops[group[0]]
@@ -458,6 +450,19 @@ def _check_service_firewall(facts: Facts) -> Iterator[Report]:
                 f"Let them pass: {for_services(drop)}"
             )
             yield Report.warning("firewall-drops-services", why=why)
+
+
+def _check_ipvs_firewall(facts: Facts) -> Iterator[Report]:
+    """Reports each closed port once for each IP version, however many Service addresses have it."""
+    dropped = (group[0] for group in _ipvs_packets(facts) if facts.drops.keys() >= set(group))
+    for packet in {(it.destination.version, it.protocol, it.port): it for it in dropped}.values():
+        drop = facts.drops[packet]
+        why = (
+            f"{drop.place} drops packets to port {packet.port}/{packet.protocol} of the Service address "
+            f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
+            f"Let them pass on all nodes, for this address or its whole pool: {for_service_port(drop, packet)}"
+        )
+        yield Report.warning("firewall-drops-services", why=why)
 
 
 def _check_tunnel_firewall(facts: Facts) -> Iterator[Report]:

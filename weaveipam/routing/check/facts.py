@@ -38,7 +38,7 @@ from weaveipam.routing.uplinks import next_hops
 
 PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
-PORTS_MAX = 32
+PORTS_MAX = 64
 """The most Service ports whose packets are traced through the firewalls."""
 _SYSCTLS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
@@ -181,13 +181,14 @@ def _rp_filter_remedies(
 
 
 def _sample_ports(held: Mapping[Address, Device], choices: Mapping[Address, Choice]) -> list[ServicePort]:
-    """Returns the distinct ports of the held addresses, each with one address that has it."""
-    ports = {
-        (port, device, address.version): ServicePort(address, port, device)
+    """Returns up to `PORTS_MAX` ports of the held addresses, preferring distinct port numbers."""
+    ports = [
+        ServicePort(address, port, device)
         for address, device in held.items()
-        for port in choices[address].ports or ()
-    }
-    return [ports[key] for key in sorted(ports)[:PORTS_MAX]]
+        for port in sorted(choices[address].ports or ())
+    ]
+    distinct = {entry.port: entry for entry in ports}
+    return [*dict.fromkeys((*distinct.values(), *ports))][:PORTS_MAX]
 
 
 def _count_filtered() -> int:

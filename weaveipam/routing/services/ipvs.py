@@ -2,8 +2,8 @@
 Returns an address to kube-proxy's IPVS device when it leaves this host's interface.
 
 IPVS serves only the addresses that the host has. kube-proxy takes an address off its own device while another
-interface has it, and would put it back only at its next synchronization, up to 30 seconds later. Until then,
-the connections that are handed over would stall, and so would an address that has become `layer2`.
+interface has it, and would put it back only at its next synchronization, which can take minutes. Until
+then, the connections that are handed over would stall, as would an address that has become `layer2`.
 """
 
 from __future__ import annotations

@@ -460,7 +460,7 @@ def _check_ipvs_firewall(facts: Facts) -> Iterator[Report]:
         why = (
             f"{drop.place} drops packets to port {packet.port}/{packet.protocol} of the Service address "
             f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
-            f"Let them pass on all nodes, for this address or its whole pool: {for_service_port(drop, packet)}"
+            f"Let them pass on all nodes, for this address or its pool: {for_service_port(drop, packet)}"
         )
         yield Report.warning("firewall-drops-services", why=why)
 

@@ -41,7 +41,7 @@ _ROUTE_BYTES = 12
 """The size of an `rtmsg`, after which a route's attributes begin."""
 _DESTINATION, _DEVICE, _GATEWAY, _PRIORITY, _VIA = 1, 4, 5, 6, 18
 """`RTA_*` attribute numbers."""
-_MAIN_TABLE, _UNICAST = 254, 1
+_MAIN_TABLE, _KERNEL, _UNICAST = 254, 2, 1
 _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
 """`IFF_*` flags."""
 
@@ -197,11 +197,11 @@ def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
 
 
 def on_link_routes(netlink: Netlink) -> Iterator[tuple[int, Prefix]]:
-    """Yields the device index and the subnet of each route without a gateway, in any routing table."""
+    """Yields the device index and the subnet of each configured route without a gateway, in any table."""
 
     def is_subnet(entry: bytes) -> bool:
-        # Bytes 0, 1 and 7 of an `rtmsg` are the family, the prefix length and the type.
-        return 0 < entry[1] < HOST_LENGTHS.get(entry[0], 0) and entry[7] == _UNICAST
+        # Bytes 0, 1, 5 and 7 of an `rtmsg` are the family, the prefix length, the protocol and the type.
+        return 0 < entry[1] < HOST_LENGTHS.get(entry[0], 0) and entry[5] != _KERNEL and entry[7] == _UNICAST
 
     for family in FAMILIES.values():
         for entry in netlink.read(Request(RTM_GETROUTE, {"family": family, "type": _UNICAST}), is_subnet):

@@ -23,6 +23,7 @@ from weaveipam.routing.nft_netlink import generation
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
 from weaveipam.routing.services.gratuitous_arp import announce_addresses
+from weaveipam.routing.services.interfaces import ROUTES_S
 from weaveipam.routing.services.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
 from weaveipam.routing.services.probe_sockets import ProbeSockets
 from weaveipam.routing.services.responder import read_responding
@@ -327,33 +328,62 @@ def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
 
 @pytest.mark.parametrize("subnet", ["203.0.113.0/24", "2001:db8:d::/64"])
 def test_a_vlan_without_an_address(segments: Segments, node: Node, subnet: str) -> None:
-    """A link reports its on-link route, and serves as one of the other devices until it is deleted."""
+    """A link reports its on-link route, and as one of the other devices it serves and is probed."""
     network, visitor = ip_network(subnet), segments.add_pod().rpartition("/")[2]
     veth(node.namespace, "public", visitor, "eth0")
     ip(visitor, "link set eth0 up")
     ip(visitor, f"address add {network[9]}/{network.prefixlen} dev eth0" + " nodad" * (":" in subnet))
     ip(node.namespace, "link set public up")
+    set_sysctl(node.namespace, "net.ipv4.conf.all.rp_filter", "0")
+    set_sysctl(node.namespace, "net.ipv4.conf.public.rp_filter", "0")
     ip(node.namespace, f"route add {subnet} dev public")
     choice = layer2(str(network[200]))._replace(other_devices=("public",))
 
     node.until(lambda: ping(visitor, str(choice.address), 1) is not None, choice)
     assert [(), (network,)] == [link.routes for link in node.read_profile().links]
 
+    taken = choice._replace(address=network[9], skips_dad=False)
+    node.until(lambda: node.read_profile().conflicts, choice, taken)
+
     ip(node.namespace, "link del public")
     node.reconcile(choice, now=time.monotonic())
     assert [1] == [len(devices) for devices in within(node.namespace, read_responding).values()]
 
 
+def test_no_response_where_rp_filter_would_drop(node: Node) -> None:
+    """A spare interface attracts no IPv4 clients that it cannot serve."""
+    ip(node.namespace, "link add spare up type veth peer name vethspare")
+    ip(node.namespace, "link set vethspare up")
+    set_sysctl(node.namespace, "net.ipv4.conf.spare.rp_filter", "2")
+    choices = [layer2(address)._replace(other_devices=("spare",)) for address in (V4, V6)]
+
+    node.until(lambda: len(within(node.namespace, read_responding).get(ip_address(V6), ())) == 2, *choices)
+
+    assert 1 == len(within(node.namespace, read_responding)[ip_address(V4)])
+
+
+def test_a_route_may_be_missing_for_a_moment(node: Node) -> None:
+    """A route stays in the profile until a later read confirms that it is gone."""
+    ip(node.namespace, "route add 203.0.113.0/24 dev eth0 table 7")
+    assert node.read_profile().links[0].routes
+    ip(node.namespace, "route flush table 7")
+
+    assert node.read_profile(ROUTES_S).links[0].routes
+    assert not node.read_profile(2 * ROUTES_S).links[0].routes
+
+
 def test_a_kernel_that_rejects_the_rules(node: Node) -> None:
-    """The node leaves the address to others, and names the alternative. Here, `nft` owns the table's name."""
+    """A new address is left to other nodes, and a `local` one stays. Here, `nft` owns the table's name."""
     command = ["ip", "netns", "exec", node.namespace, "nft", "--interactive"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0) as owner:
         assert owner.stdin is not None
         owner.stdin.write(b"add table netdev weaveipam { flags owner; }\n")
         node.until(lambda: run(node.namespace, "nft", "list tables"))
+        node.reconcile(local(V6))
 
-        node.reconcile(layer2(V4))
+        node.reconcile(layer2(V4), layer2(V6))
 
     profile = node.read_profile()
-    assert not profile.held
+    assert {ip_address(V6)} == profile.held
+    assert "kernel-refused" in [report.event for report in node.reports.standing()]
     assert "services: local" in profile.failures[ip_address(V4)]

@@ -63,7 +63,8 @@ BUGGY_BLOCKS_MAX = 4096
 _BLOCK = 256
 _NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 _LOCAL_ADVICE = (
-    "local adds each address to a node's interface. To announce as MetalLB does, import with --layer2, or "
+    "local adds each address to a node's interface, and needs announcerInterfaces for a VLAN in which the "
+    "nodes have no address. To announce as MetalLB does, import with --layer2, or "
     "run `weaveipam pool change NAME --services layer2`"
 )
 _BGP_ADVICE = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"

@@ -33,6 +33,7 @@ from weaveipam.routing.services.addresses import HostAddresses, read_host_addres
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.interfaces import IPVS_DEVICE
 from weaveipam.routing.services.responder import read_responding
+from weaveipam.routing.sysctls import device_sysctl, read_sysctl
 from weaveipam.routing.underlay import read_link
 from weaveipam.routing.uplinks import next_hops
 
@@ -40,7 +41,6 @@ PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
 PORTS_MAX = 64
 """The most Service ports whose packets are traced through the firewalls."""
-_SYSCTLS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
 _FIB_MATCH = {4: 0x3000, 6: 0x2000}
 """
@@ -85,7 +85,7 @@ def read_facts(
     samples = {(device, address.version): (address, device) for address, device in held.items()}
     remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
     devices = {path.to_address.device.name for path in remote} - {""}
-    forwards = _sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
+    forwards = read_sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
     return Facts(
         own=own_address,
         has_own_address=has_own_address,
@@ -98,7 +98,7 @@ def read_facts(
             piece.member == view.name and piece.family is Family.V4 for piece in view.lent
         ),
         non_forwarding_devices=[
-            name for name in devices if forwards and _sysctl(f"conf/{name}/forwarding") == 0
+            name for name in devices if forwards and read_sysctl(f"conf/{name}/forwarding") == 0
         ],
         strict=[name for name in devices if _is_strict(name)],
         rp_filter_remedies=rp_filter_remedies,
@@ -106,8 +106,8 @@ def read_facts(
         ipvs_ports=_sample_ports(held, choices) if proxied else (),
         ipvs_answers_arp=_ipvs_answers_arp(addresses, [choices[key] for key in choices.keys() & proxied]),
         rp_filter_drops=_count_filtered(),
-        connections=_sysctl("nf_conntrack_count", "netfilter") or 0,
-        connections_max=_sysctl("nf_conntrack_max", "netfilter") or 0,
+        connections=read_sysctl("nf_conntrack_count", "netfilter") or 0,
+        connections_max=read_sysctl("nf_conntrack_max", "netfilter") or 0,
         nodes=set(filter(None, view.nodes.values())),
         peers=peers,
     )
@@ -143,7 +143,7 @@ def _ipvs_answers_arp(addresses: HostAddresses, proxied: Iterable[Choice]) -> bo
         return False
     subnets = (own for own in addresses.own if own.interface.network.num_addresses > 1)
     devices = [socket.if_indextoname(own.device) for own in subnets if min(local) in own.interface.network]
-    return any(_setting(device, "arp_ignore") not in _ARP_BY_DEVICE for device in devices or ["all"])
+    return any(device_sysctl(device, "arp_ignore") not in _ARP_BY_DEVICE for device in devices or ["all"])
 
 
 def _held_services(
@@ -173,7 +173,7 @@ def _rp_filter_remedies(
         link = read_link(netlink, index)
         if not default or index in default or not (link and link.can_reach_other_hosts):
             continue
-        if index not in with_address and _setting(name, "rp_filter"):
+        if index not in with_address and device_sysctl(name, "rp_filter"):
             remedies[name] = 0  # on a device without an address, even the loose filter is strict
         elif _is_strict(name):
             remedies[name] = 2
@@ -250,19 +250,7 @@ def _route_mtu(route: Any) -> int | None:
 
 def _is_strict(device: str) -> bool:
     """Returns whether a device's reverse path filter is strict."""
-    return _setting(device, "rp_filter") == 1
-
-
-def _setting(device: str, name: str) -> int:
-    """Returns an IPv4 sysctl for which the kernel uses the higher of a device's value and that of `all`."""
-    return max(_sysctl(f"conf/{folder}/{name}") or 0 for folder in ("all", device))
-
-
-def _sysctl(name: str, folder: str = "ipv4") -> int | None:
-    """Returns an integer sysctl below `net`, or None if it cannot be read."""
-    with suppress(OSError, ValueError):
-        return int((_SYSCTLS / folder / name).read_text())
-    return None
+    return device_sysctl(device, "rp_filter") == 1
 
 
 def read_drops(nftables: Nftables, packets: Collection[Packet], *, force_reload: bool) -> dict[Packet, Drop]:

@@ -112,13 +112,15 @@ class AddressHolder:
 
         Without `reads_addresses`, only this object is assumed to have changed addresses since the last read.
         """
+        full_pass_at, self._full_pass_at = self._full_pass_at, -math.inf  # in case the kernel fails
         has_changed = self.assigned.read(now, reads_addresses=reads_addresses)
         if has_changed or reads_addresses:
             has_changed |= self._responder.repair(self.interfaces.links, now)
         if has_changed:
-            self._full_pass_at = -math.inf
             for address in self._announced.keys() - self.held():
                 self._end_announcement(address)
+        else:
+            self._full_pass_at = full_pass_at
         local = frozenset(self.local)
         return NodeProfile(
             tuple(self.interfaces.links.values()),
@@ -334,7 +336,7 @@ class AddressHolder:
         suspects = self.conflict_watch.suspects
         local = [choice._replace(rechecks=True) if choice.address in suspects else choice for choice in local]
         devices = {
-            choice.address: link.name
+            choice.address: [link.name, *(links[index].name for index in self._other_devices(choice))]
             for choice in local
             if (link := link_of[choice.address]) and link.hardware and link.state != "down"
             # A leaving address is probed regardless of the settings. Those exist because proxy ARP can make a
@@ -360,7 +362,7 @@ class AddressHolder:
     ) -> None:
         """Watches the local addresses that stay here and may be probed, and reports their conflicts."""
         devices = {
-            choice.address: target.device
+            choice.address: [target.device, *self._other_devices(choice)]
             for target, choice in desired.items()
             if self._config.probe and not (choice.is_remote or choice.skips_dad)
             if self.interfaces.links[target.device].hardware
@@ -382,22 +384,32 @@ class AddressHolder:
         An address whose mode has changed gets its new place before it loses the old one.
         """
         responding = {
-            choice.address: {target.device, *self.interfaces.with_arp(choice.other_devices)}
+            choice.address: {target.device, *self._other_devices(choice)}
             for target, choice in desired.items()
             if choice.is_layer2
         }
+        on_interfaces = {target: choice for target, choice in desired.items() if not choice.is_layer2}
+        report = None
         try:
             self._responder.update(responding, now)
         except OSError as error:
-            failure = now + RETRY_S, _NO_RESPONDER.format(error=error.strerror or error)
-            self._failures |= {key: failure for key in responding if key not in self._responder.devices}
-        on_interfaces = {target: choice for target, choice in desired.items() if not choice.is_layer2}
+            why = _NO_RESPONDER.format(error=error.strerror or error)
+            self._failures |= {key: (now + RETRY_S, why) for key in responding if not self._places(key)}
+            # The other nodes probably have the same kernel, so an address that works stays on its interface.
+            for target, choice in desired.items():
+                if choice.is_layer2 and choice.address in self.assigned.local:
+                    on_interfaces[self.assigned.local_target(choice, target.device)] = choice
+                    report = Report.error("kernel-refused", why=why)
+        self._log.update("responder", report)
         for address, rejection in self.assigned.apply(on_interfaces, leaving, now).items():
             self._failures[address] = now + RETRY_S, f"the kernel rejected a change: {rejection.strerror}"
         self._responder.update(
             {key: () for key in scope if key not in responding and key not in leaving}, now
         )
         self._responder.renew(now)
+
+    def _other_devices(self, choice: Choice) -> list[int]:
+        return self.interfaces.usable(choice.other_devices if choice.device else (), choice.address)
 
     def _places(self, address: Address) -> list[DeviceAddress]:
         """Returns where the kernel holds an address."""

@@ -40,22 +40,21 @@ class ConflictWatch:
     """Listens on each link and IP version in which this host holds addresses."""
 
     def __init__(self) -> None:
-        self._devices: dict[Address, int] = {}
-        """The device index of each watched address."""
+        self._devices: dict[Address, Collection[int]] = {}
+        """The device indexes of each watched address."""
         self._counts: Counter[tuple[int, int]] = Counter()
         """The number of watched addresses, by device index and IP version."""
         self.sockets: dict[tuple[int, int], ProbeSockets] = {}
         """The sockets, with the same keys. Call `read` when one of them is readable."""
         self.suspects: dict[Address, _Sighting] = {}
 
-    def watch(self, scope: Iterable[Address], devices: Mapping[Address, int]) -> None:
+    def watch(self, scope: Iterable[Address], devices: Mapping[Address, Collection[int]]) -> None:
         """Watches the addresses in `devices`, and stops watching the other addresses in `scope`."""
         for address in scope:
-            if address in self._devices:
-                self._counts[self._devices.pop(address), address.version] -= 1
+            self._counts.subtract((device, address.version) for device in self._devices.pop(address, ()))
             if address in devices:
                 self._devices[address] = devices[address]
-                self._counts[devices[address], address.version] += 1
+                self._counts.update((device, address.version) for device in devices[address])
             else:
                 self.suspects.pop(address, None)
         self._counts = +self._counts  # drops the zeros
@@ -71,7 +70,7 @@ class ConflictWatch:
         for (device, _), sockets in self.sockets.items():
             with suppress(OSError):  # the link has gone down
                 for address, hardware in sockets.responses():
-                    if self._devices.get(address) == device and hardware and hardware not in own:
+                    if device in self._devices.get(address, ()) and hardware and hardware not in own:
                         self._note(address, hardware, now)
         return len(self.suspects) > count
 

@@ -6,6 +6,7 @@ import math
 import re
 import struct
 from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Address
 
 from pyroute2.netlink.rtnl import RTM_GETLINK
 
@@ -15,6 +16,7 @@ from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
 from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.services.packets import ETHERNET
+from weaveipam.routing.sysctls import device_sysctl
 from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of, on_link_routes
 
 CARRIER_S = 3.0
@@ -58,8 +60,8 @@ class Interfaces:
         """
         self.hardware: set[str] = set()
         """The MAC addresses of all devices, because a bond can send with those of its ports."""
-        self._routes: dict[int, list[Prefix]] = {}
-        """The subnets of the on-link routes, by device index."""
+        self._routes: dict[tuple[int, Prefix], float] = {}
+        """The device index and subnet of each on-link route, with the time from which it counts as gone."""
         self.gateways: tuple[Address, ...] = ()
         """The gateways of the default routes."""
         self._default = 0
@@ -87,10 +89,20 @@ class Interfaces:
         """The next time at which a timer changes the state of a link."""
         return min([math.inf, *self._recovered_at.values(), *self._down_at.values()])
 
-    def with_arp(self, names: Iterable[str]) -> list[int]:
-        """Returns the indexes of those of the named links that exist and use ARP."""
+    def usable(self, names: Iterable[str], address: Address) -> list[int]:
+        """
+        Returns the indexes of those of the named links that could serve an address without a route to it.
+
+        `rp_filter` drops all IPv4 packets on such a link, even in loose mode. Responding there would take
+        clients away from the uplink, if both links are on one segment.
+        """
         indexes = (self.indices.get(name, 0) for name in names)
-        return [index for index in indexes if index in self.links and self.links[index].hardware]
+        return [
+            index
+            for index in indexes
+            if (link := self.links.get(index)) and link.hardware and link.state != "down"
+            if not (isinstance(address, IPv4Address) and device_sysctl(link.name, "rp_filter"))
+        ]
 
     def forget_routes(self) -> None:
         """Makes the next `read` reload the routes."""
@@ -107,9 +119,7 @@ class Interfaces:
             hops, self._routes_read_at = list(_default_hops(self._netlink)), now
             self.gateways = tuple(dict.fromkeys(gateway for _, gateway in hops if gateway is not None))
             self._default = hops[0][0] if hops else self._default
-            self._routes = {}
-            for device, subnet in on_link_routes(self._netlink):
-                self._routes.setdefault(device, []).append(subnet)
+            self._read_subnets(now)
         addresses: dict[int, list[Interface]] = {}
         for assigned in own:
             addresses.setdefault(assigned.device, []).append(assigned.interface)
@@ -132,10 +142,16 @@ class Interfaces:
         }
         self._down_at = {index: at for index, at in self._down_at.items() if index in links}
 
+    def _read_subnets(self, now: float) -> None:
+        """Reads the on-link routes. A missing one stays for now, as a network manager may be replacing it."""
+        kept = {route: min(until, now + RECOVERY_S) for route, until in self._routes.items() if now < until}
+        present = (route for route in on_link_routes(self._netlink) if not route[1].is_link_local)
+        self._routes = kept | dict.fromkeys(present, math.inf)
+
     def _with_routes(self, link: Link, index: int) -> Link:
         """Returns the link with the on-link routes that do not follow from its addresses."""
-        subnets = dict.fromkeys(self._routes.get(index, ()) if link.hardware else ())
-        routes = [subnet for subnet in subnets if not subnet.is_link_local and subnet not in link.networks]
+        subnets = (subnet for device, subnet in self._routes if device == index and link.hardware)
+        routes = [subnet for subnet in subnets if subnet not in link.networks]
         return link._replace(routes=tuple(routes[:LINK_ROUTES_MAX]))
 
     def _with_state(self, link: Link, index: int, flags: int, now: float) -> Link:

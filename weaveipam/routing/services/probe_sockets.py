@@ -104,36 +104,41 @@ class AddressProber:
         self._received: list[tuple[str, Address, str]] = []
 
     def send_probes(
-        self, addresses: Iterable[Address], outstanding: Mapping[Address, str], held: Collection[Address]
+        self,
+        addresses: Iterable[Address],
+        outstanding: Mapping[Address, Collection[str]],
+        held: Collection[Address],
     ) -> None:
         """
         Sends a probe for each address, and closes the sockets that are no longer needed.
 
         Args:
             addresses: The addresses to probe for.
-            outstanding: The device for each of these addresses, and for every probe that awaits a response.
+            outstanding: The devices for each of these addresses, and for each probe that awaits a response.
             held: The addresses that this host has.
 
         Raises:
             OSError: the process lacks the NET_RAW capability, or a device is down.
         """
         for key in self._sockets.keys() - {
-            (device, address.version) for address, device in outstanding.items()
+            (device, address.version) for address, devices in outstanding.items() for device in devices
         }:
             self._sockets.pop(key).close()
-        for address in addresses:
-            key = outstanding[address], address.version
+        for address, device in ((it, device) for it in addresses for device in outstanding[it]):
+            key = device, address.version
             if key not in self._sockets:
                 self._sockets[key] = ProbeSockets(*key)
             self._sockets[key].probe_segment(address, is_held=address in held)
             self._read(key)  # drain as we go, because a thousand responses would overflow the buffer
 
-    def responses(self, devices: Mapping[Address, str], own: Collection[str]) -> dict[Address, str]:
+    def responses(
+        self, devices: Mapping[Address, Collection[str]], own: Collection[str]
+    ) -> dict[Address, str]:
         """
         Returns the MAC address that has responded for each address since the last call.
 
         Args:
-            devices: The addresses of interest, each with the device on which it was probed.
+            devices: The addresses of interest, each with the devices on which it was probed.
             own: This host's MAC addresses, which are ignored because it can have two interfaces on one
                 segment.
 
@@ -146,7 +151,7 @@ class AddressProber:
         return {
             address: hardware
             for device, address, hardware in received
-            if devices.get(address) == device and hardware not in own
+            if device in devices.get(address, ()) and hardware not in own
         }
 
     def _read(self, key: tuple[str, int]) -> None:

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ import yaml
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import (
     WEAVEIPAM,
@@ -41,8 +43,8 @@ pytestmark = [
 
 ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=10m"
 DAEMONSET = "kubectl -n kube-system get daemonset weaveipam"
-NEW_FLAG = "--max-size"
-"""A flag of `backup` that 0.5.0 lacks. It tells the images apart even if their versions are equal."""
+NEW_FLAG = "--layer2"
+"""A flag of `import metallb` that 0.6.0 lacks. It tells the images apart even with equal versions."""
 OBJECTS = """
 apiVersion: weaveipam.io/v1
 kind: WeavePool
@@ -261,7 +263,7 @@ def count_upgraded(user: User) -> int:
     """The number of daemons that run these sources. Fails unless every node has a running daemon."""
     pods = user.run("kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name").split()
     assert len(user.nodes) == len(pods)
-    command = "-c weaveipam -- weaveipam backup --help"
+    command = "-c weaveipam -- weaveipam import metallb --help"
     return sum(NEW_FLAG in user.run(f"kubectl -n kube-system exec {pod} {command}") for pod in pods)
 
 
@@ -314,6 +316,46 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
         new_pods_are_reachable(user)
         assert before == (belongings(user), key(user))
         user.repeat(f"{WEAVEIPAM} check --all")
+
+
+def test_layer2_survives_a_hurried_rollback(user: User) -> None:
+    """A connection outlasts the upgrade and the switch to `layer2`, and a rollback announces as `local`."""
+    upgrade, rollback = sections()["Upgrade"]
+    address = "192.0.2.200"
+    pool = {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool", "metadata": {"name": "lan"}}
+    pod = workload.idle_pod("echo", "node-2")
+    pod["metadata"]["labels"] = {"app": "echo"}
+    pod["spec"]["containers"][0]["command"] = ["nc", "-ll", "-p", "7", "-e", "cat"]
+
+    def connect() -> socket.socket | None:
+        with contextlib.suppress(OSError):
+            return in_network(user.cluster.network.control, lambda: socket.create_connection((address, 7), 5))
+        return None
+
+    def is_on_an_interface() -> bool:
+        return any(node.run(["ip", "address", "show", "to", address]).stdout for node in user.nodes)
+
+    load_previous_release(user)
+    install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
+    user.run(f"cd previous; {install}; {ROLLOUT}")
+    workload.apply(user.cluster, [pod, {**pool, "spec": {"ranges": [address], "services": "local"}}])
+    user.run("kubectl expose pod echo --type=LoadBalancer --port=7")
+
+    with until(connect, 240) as connection:
+        user.run(f"{upgrade.splitlines()[0]} --set image.repository=registry.example.org/weaveipam")
+        user.run("""kubectl patch weavepool lan --type=merge -p '{"spec": {"services": "layer2"}}'""")
+        user.run(ROLLOUT)
+        until(lambda: not is_on_an_interface(), 240)
+        connection.sendall(b"x")
+        assert b"x" == connection.recv(1)
+    user.repeat(f"{WEAVEIPAM} check --all")
+
+    user.run(rollback)
+
+    assert 0 == count_upgraded(user)
+    until(is_on_an_interface, 240)
+    until(connect).close()
+    user.repeat(f"{WEAVEIPAM} check --all")
 
 
 def test_the_previous_release_is_adopted(user: User) -> None:

@@ -63,6 +63,8 @@ class _Prober:
     def probe_host(self, address: Address, hardware: str, _source: Address) -> None:
         segment = self._segment
         segment.packets[self._name] += 1
+        if hardware in segment.unprobed:
+            return
         if segment.reaches(self._name, hardware) and not (
             self._is_ping and (segment.drops_pings or {self._name, hardware} & segment.deaf)
         ):
@@ -96,11 +98,15 @@ class Segment:
         self.deaf: set[str] = set()
         """Nodes that drop all incoming IP packets."""
         self.drops_pings = False
+        self.unprobed: set[str] = set()
+        """Hosts that no node probe reaches, although their links work."""
+        self.dead_links: set[str] = set()
+        """Nodes whose link passes no frames, while their gossip uses another network."""
         self.stalled: set[str] = set()
         """Nodes whose `weaveipam routes` gets no processor time."""
         self.packets = dict.fromkeys([*names, ""], 0)
         """The number of node probes that each host has sent or responded to."""
-        self.elections = 0
+        self.elections = self.publications = 0
         self.changes: list[tuple[float, str, str, Address]] = []
         """Time, node, `takes` or `drops`, and address."""
         self._gateways = (GATEWAY,) * has_gateway
@@ -121,6 +127,8 @@ class Segment:
 
     def reaches(self, name: str, other: str) -> bool:
         """Whether a node exchanges frames with another one, or with the gateway, which has an empty name."""
+        if {name, other} & self.dead_links:
+            return False
         return other not in self.off and (name in self.cluster.cut) == (other in self.cluster.cut)
 
     def holders(self, service: str) -> str:
@@ -130,6 +138,22 @@ class Segment:
     def entry(self, name: str, service: str) -> Any:
         """What a daemon says about the address of a Service."""
         return self._running[name].response["addresses"][self.names.index(service)]
+
+    def findings(self) -> list[tuple[str, str]]:
+        """The node and the kind of each finding."""
+        return sorted(
+            (name, problem.kind)
+            for name, processes in self._running.items()
+            for problem in processes.election.links.findings(self.cluster.now)
+        )
+
+    def restart(self, names: str, pause_s: float = 5) -> None:
+        """Restarts the processes of one node after the other, as a rollout does."""
+        for name in names:
+            self.stop(name)
+            self.run(5)
+            self.start(name)
+            self.run(pause_s)
 
     def drain(self, name: str, target: str) -> None:
         """Cordons a node, and moves its endpoints to another one."""
@@ -212,6 +236,7 @@ class Segment:
         )
         self.elections += 1
         if outcome.profile is not None:
+            self.publications += 1
             self.cluster.ask(name, SetProfile(outcome.profile))
 
     def _report(self, name: str, processes: _Processes) -> NodeProfile:
@@ -227,6 +252,9 @@ class Segment:
         processes.version = processes.response["version"]
         if (targets := targets_in(processes.response)) != processes.targets:
             processes.targets, processes.probe_at = targets, -math.inf
+        if not processes.response["known"]:
+            processes.turn_at = now + WAIT_S
+            return
         steps = processes.claims.step(choices_in(processes.response), held, (), processes.responses, now)
         others = [other for other in self.names if other != name and self.reaches(name, other)]
         processes.responses = {

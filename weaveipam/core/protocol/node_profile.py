@@ -34,7 +34,7 @@ T = TypeVar("T")
 Address: TypeAlias = IPv4Address | IPv6Address
 Network: TypeAlias = IPv4Network | IPv6Network
 LinkState: TypeAlias = Literal["up", "recovering", "down", "unused"]
-"""An interface's state. `recovering` was down a moment ago, and `unused` never gets Service addresses."""
+"""An interface's state. `recovering` was just down or passes no traffic. `unused` never gets addresses."""
 
 CONFLICTS_MAX = 64
 """The most conflicts in a published profile. The same limit applies to failures."""
@@ -85,6 +85,16 @@ class ProbeResults(NamedTuple):
     """Whether, on some interface, all neighbours have stopped responding to pings. Not published."""
     has_lost_gateway: bool = False
     """Whether a gateway has stopped responding. Not published."""
+    heard: tuple[Address, ...] = ()
+    """The probed nodes and gateways that respond. Not published."""
+    unheard: tuple[Address, ...] = ()
+    """The probed nodes and gateways that respond to no probe, even if they never did. Not published."""
+    cut_off: tuple[Address, ...] = ()
+    """The addresses of live nodes that are `unheard`, although their segment works for this node."""
+
+
+_PROBED = ("silent", "quiet", "deaf", "heard", "unheard", "cut_off")
+"""The attributes of `ProbeResults` that list addresses."""
 
 
 class NodeProfile(NamedTuple):
@@ -137,7 +147,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
     """Converts a profile to a JSON document, omitting the keys that have their default values."""
     values = _flatten(profile)
     document = values | {
-        **{key: list(map(str, values[key])) for key in ("gateways", "silent", "quiet", "deaf")},
+        **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED)},
         "held": sorted(map(str, profile.held)),
         "links": list(map(_format_link, profile.links)),
         # COMPAT(0.5.0, running): that release expects each MAC address to be wrapped in a list.
@@ -177,7 +187,7 @@ def profile_from_document(document: Any) -> NodeProfile:
                 silences=_require_type(int, values["silences"]),
                 isolated=tuple(_require_type(str, name) for name in values["isolated"]),
                 is_deaf=_require_type(bool, values["is_deaf"]),
-                **{key: tuple(map(_parse_address, values[key])) for key in ("silent", "quiet", "deaf")},
+                **{key: tuple(map(_parse_address, values[key])) for key in _PROBED},
             ),
             **{key: _require_type(bool, values[key]) for key in flags},
         )
@@ -240,7 +250,9 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     """
     published = profile._replace(
         held=frozenset(),
-        probe_results=profile.probe_results._replace(isolated=(), is_deaf=False, has_lost_gateway=False),
+        probe_results=profile.probe_results._replace(
+            isolated=(), is_deaf=False, has_lost_gateway=False, heard=(), unheard=()
+        ),
         conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )

@@ -112,7 +112,7 @@ async def start_kubernetes(
         problems = addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
         if ports := pods.crio_ports():
             problems += host_port_conflicts(config.name, ports, services.held())
-        return problems
+        return problems + services.findings()
 
     def tasks() -> dict[str, Work]:
         return {

@@ -124,6 +124,7 @@ class NodeProbes:
         links = {key.device: watch for key, (watch, _) in self._channels.items() if not key.is_ping}
         pings = [watch for key, (watch, _) in self._channels.items() if key.is_ping]
         responding = [address for watch in links.values() for address in watch.responding]
+        lost_pings = {address for watch in pings for address in watch.unheard}
         before, after = (
             self.probe_results,
             ProbeResults(
@@ -133,6 +134,8 @@ class NodeProbes:
                 isolated=tuple(device for device, watch in links.items() if watch.is_isolated),
                 is_deaf=any(watch.is_isolated for watch in pings),
                 has_lost_gateway=any(watch.has_lost_gateway for watch in links.values()),
+                heard=tuple(address for watch in links.values() for address in watch.heard),
+                unheard=tuple(key for watch in links.values() for key in watch.unheard if key in lost_pings),
             ),
         )
         lost = {*after.quiet, *after.silent}.difference(before.quiet, before.silent)

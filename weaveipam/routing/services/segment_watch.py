@@ -73,6 +73,8 @@ class _Neighbour:
     has_responded: bool = False
     """Whether the neighbour has ever responded. It is reset if its probes seem to be filtered."""
     probed_at: float = -math.inf
+    unheard_ms: int = 0
+    """Like `waited_ms`, but including the rounds that prove nothing about the neighbour."""
 
 
 class SegmentWatch:
@@ -124,6 +126,18 @@ class SegmentWatch:
         A node that has never responded is not included, because the network may drop all probes to it.
         """
         return self._waited_for(self._pace.probe_times_ms[-1], math.inf)
+
+    @property
+    def unheard(self) -> list[Address]:
+        """The neighbours that do not respond, whoever is at fault, and even if they never did."""
+        limit_ms = self._pace.probe_times_ms[-1]
+        return [address for address, state in self._neighbours.items() if state.unheard_ms >= limit_ms]
+
+    @property
+    def heard(self) -> list[Address]:
+        """The neighbours that have responded, and are not `unheard`."""
+        unheard = self.unheard
+        return [key for key, state in self._neighbours.items() if state.has_responded and key not in unheard]
 
     def _waited_for(self, least_ms: int, below_ms: float) -> list[Address]:
         """Returns the watched nodes that once responded, and whose waiting time is within the given range."""
@@ -182,6 +196,11 @@ class SegmentWatch:
         because this host may be isolated or its probes filtered.
         """
         neighbours, pace = self._neighbours, self._pace
+        for address, state in neighbours.items():
+            if address in responders:
+                state.unheard_ms = 0
+            elif address in self._probed:
+                state.unheard_ms += self._pause_ms
         # The neighbours that should have responded, because they did before and are not silent yet.
         expected = {
             address

@@ -117,9 +117,11 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
     async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
         loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None, **other).ask)
         async with in_background(loop.follow()):
-            answer = await loop.poll(profile(1), None, 0)
+            answer = json.loads(await loop.poll(profile(1), None, 0))
+            while not answer["known"]:
+                answer = json.loads(await loop.poll(None, answer["version"], PATIENCE_S))
 
-    assert chosen == json.loads(answer)["addresses"][0]["node"]
+    assert chosen == answer["addresses"][0]["node"]
 
 
 async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:

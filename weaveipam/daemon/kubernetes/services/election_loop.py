@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from weaveipam.client.responses import CalicoDetection
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.settings import SetProfile
@@ -108,6 +109,10 @@ class ElectionLoop:
     def announcing(self) -> AnnouncementState:
         """Returns the state of the announcements, for `weaveipam check`."""
         return AnnouncementState(self._outages.lasting(time.monotonic()), self._services.is_forbidden)
+
+    def findings(self) -> list[Problem]:
+        """Returns the faults of this node that keep it from serving Service addresses."""
+        return self._state.links.findings(time.monotonic())
 
     def held(self) -> list[tuple[str, AnnouncedService]]:
         """Returns the Service addresses on this node, each with each of its Services."""

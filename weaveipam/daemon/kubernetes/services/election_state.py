@@ -30,10 +30,12 @@ from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
+from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.daemon.kubernetes.services.terms import BASE, advance_terms
+from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 
 DISCOVERY_S = 5.0
 """Seconds for which a newly started daemon assumes that the nodes it has not heard from are alive."""
@@ -126,6 +128,9 @@ class ElectionState:
         self.table = AnnouncementTable(Summary(name, known=False))
         """The result of the latest step."""
         self.results = ElectionResults(name)
+        self.links = LinkHealth(name)
+        self._watched: Sequence[WatchedLink] = ()
+        """The links of other hosts that this node probes, as of the latest step."""
         self._members = Members()
         self._started_at = now
         self._discovery_until = self._unready_at = math.inf
@@ -171,9 +176,11 @@ class ElectionState:
         own = self._own_profile(inputs, now) if inputs.is_enabled else None
         view = self._view_of(inputs, own, now)
         self._update_election(view, changed)
+        if own is not None:
+            own = self.links.apply(own, self._watched, self.results.election.presence, now)
         profile = self._update_own(own, view.rules, inputs)
         self._update_election(view, [self._name])
-        self._update_table(inputs, own)
+        self._update_table(inputs, own, now)
         if is_reported:
             self._reported = inputs.reported_at, self.table.version
         self._changed_at = math.inf if self.table.version == self._reported[1] else min(self._changed_at, now)
@@ -188,6 +195,7 @@ class ElectionState:
             self._discovery_until,
             self._unready_at + UNREADY_GRACE_S,
             self._routes_down_at(inputs),
+            *self.links.deadlines,
         )
         return min((at for at in deadlines if at > now), default=math.inf)
 
@@ -320,7 +328,18 @@ class ElectionState:
             self._held, self._term_inputs = own.held, (own.held, is_isolated)
         return self._terms
 
-    def _update_table(self, inputs: Inputs, own: NodeProfile | None) -> None:
+    def _awaits_first_profile(self, now: float) -> bool:
+        """
+        Returns whether a restarted daemon is about to learn who holds the addresses.
+
+        Until then, only a probe would keep it from taking an address, and probes fail on a dead link.
+        """
+        if now >= self._started_at + FIRST_REPORT_TIMEOUT_S:
+            return False
+        others = self.hosts.keys() - {self._name}
+        return bool(others) and not any(map(self._members.profiles.get, others))
+
+    def _update_table(self, inputs: Inputs, own: NodeProfile | None, now: float) -> None:
         """Elects the addresses that the changes have affected, and updates the response."""
         results, why = self.results, inputs.last_error
         unknown = Summary(self._name, known=False, in_use=results.election.in_use)
@@ -330,17 +349,21 @@ class ElectionState:
         if inputs.members is None and results.services:
             self.table.update(unknown._replace(why="this daemon is not part of a cluster"), {})
             return
+        if results.services and self._awaits_first_profile(now):
+            self.table.update(unknown._replace(why="the daemon is contacting the other members"), {})
+            return
         if results.services and not (own and own.is_running):
             why = "weaveipam routes does not run on this node"
         changes = {
             address: None if result is None else (result.position, result.choice.document())
             for address, result in results.elect().items()
         }
+        self._watched = results.watched()
         summary = unknown._replace(
             known=True,
             why=why,
             members=results.election.reachability if results.has_addresses else "",
-            watched=[link.document() for link in results.watched()],
+            watched=[link.document() for link in self._watched],
             calico=inputs.calico,
         )
         self.table.update(summary, changes)

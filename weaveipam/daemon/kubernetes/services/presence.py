@@ -59,6 +59,7 @@ class Presence:
 
     def __init__(self, me: str, cluster: ClusterView) -> None:
         profiles, live = cluster.profiles, cluster.live
+        self._profiles, self.live = profiles, live
         self.own = profiles.get(me, NodeProfile())
         watchers = [node.probe_results for name, node in profiles.items() if node.is_running and name in live]
         self.unresponsive = frozenset(
@@ -70,6 +71,8 @@ class Presence:
         """The `unresponsive` addresses of other nodes. Those nodes lose their `fast_failover` addresses."""
         self.silent = self.quiet.intersection(address for results in watchers for address in results.silent)
         """The subset of `quiet` that is reported as silent. Those nodes lose all their Service addresses."""
+        self.cut_off = frozenset(address for results in watchers for address in results.cut_off)
+        """The node addresses that do not respond to a watcher whose own link works (see `link_health`)."""
         self.names = names_by_hardware(profiles)
         """The name of the node that has each MAC address."""
         deaf = {address for results in watchers for address in results.deaf}
@@ -94,6 +97,10 @@ class Presence:
         """
         Whether the other nodes may consider this node dead, because it is deaf or cannot reach most of them.
         """
+
+    def gateways_of(self, name: str) -> Collection[Address]:
+        """Returns the gateways of a node."""
+        return self._profiles.get(name, NodeProfile()).gateways
 
     def has_own_state_of(self, other: Presence) -> bool:
         """Returns whether this node is as isolated as in another view."""

@@ -1,0 +1,176 @@
+"""
+Detects a link that is up but passes no traffic, such as a switch port that has lost its VLAN.
+
+Probes alone cannot show this after a restart, because a network may drop all of them. So this module compares
+this node's probe results with those that other nodes publish. It performs no I/O.
+
+- A watcher reports a live node's link as *cut off* if it does not respond, although another neighbour does.
+- A link is *dead* if it is reported as cut off, and its own node hears nobody on it either. That node
+  publishes the link as `recovering`, which the election of every release ranks last, but still probes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.node_profile import Address, NodeProfile, ProbeResults
+from weaveipam.daemon.kubernetes.services.presence import Presence
+from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
+
+KIND = "service-link-dead"
+CONFIRM_S = 3.0
+"""Seconds for which the evidence must last, because nodes notice the end of an outage at different times."""
+MEMORY_S = 120.0
+"""Seconds for which a node remembers that its link was reported as cut off, because watchers restart."""
+REPORT_S = 20.0
+"""Seconds for which the evidence must last before `weaveipam check` reports the link."""
+_DETAIL = (
+    "No neighbour responds on {device} of {node}, although the link is up and the other nodes are running. "
+    "{effect}. Check the VLANs of the switch port, and any bond or bridge below {device}"
+)
+_DEAD = "The segment works for the other nodes, so this node leaves its Service addresses to them"
+_UNDECIDED = "The fault can also be in the links of the other nodes, so Services there may be unreachable"
+
+
+@dataclass(slots=True)
+class _LinkState:
+    """What is known about one of this node's links."""
+
+    silent: set[Address] = field(default_factory=set)
+    """The watched nodes that have stopped responding according to gossip, and have not been heard since."""
+    faulty_since: float = math.inf
+    """Since when the link has heard none of the running nodes, although probes are known to have worked."""
+    dead_at: float = math.inf
+    """When the link starts to count as dead."""
+    cut_off_until: float = -math.inf
+    """Until when a watcher's report that the link is cut off applies. Any response refutes the report."""
+
+    def update_verdict(self, now: float, *, is_reported: bool, hears: bool, hears_nobody: bool) -> None:
+        """Updates the last two times. Just after a start, neither `hears` nor `hears_nobody` is true."""
+        if hears:
+            self.cut_off_until = -math.inf
+        elif is_reported:
+            self.cut_off_until = math.inf
+        else:
+            self.cut_off_until = min(self.cut_off_until, now + MEMORY_S)
+        if hears_nobody and now < self.cut_off_until:
+            self.dead_at = min(self.dead_at, now + CONFIRM_S)
+        else:
+            self.dead_at = math.inf
+
+
+class LinkHealth:
+    """The state of the links on which the node `me` probes its neighbours."""
+
+    def __init__(self, me: str) -> None:
+        self._me = me
+        self._links: dict[str, _LinkState] = {}
+
+    @property
+    def deadlines(self) -> list[float]:
+        """The times at which `apply` may have a new result for the same arguments."""
+        return [at for state in self._links.values() for at in (state.dead_at, state.cut_off_until)]
+
+    def findings(self, now: float) -> list[Problem]:
+        """Returns a finding for each link that hears nobody. Another thread may call it."""
+        problems = []
+        for device, state in self._links.items():
+            if now >= state.faulty_since + REPORT_S:
+                effect = _DEAD if now >= state.dead_at else _UNDECIDED
+                detail = _DETAIL.format(device=device, node=self._me, effect=effect)
+                problems.append(Problem(KIND, detail, device))
+        return problems
+
+    def apply(
+        self, own: NodeProfile, probed: Iterable[WatchedLink], presence: Presence, now: float
+    ) -> NodeProfile:
+        """Returns this node's profile with the conclusions about its links, and about those it probes."""
+        by_device: dict[str, dict[Address, WatchedLink]] = {}
+        for link in probed:
+            by_device.setdefault(link.device, {})[ip_address(link.address)] = link
+        self._links = {device: self._links.get(device) or _LinkState() for device in by_device}
+        for device, neighbours in by_device.items():
+            own = self._apply_to_link(own, device, neighbours, presence, now)
+        # The election does not read these, and would examine all nodes whenever they change.
+        return own._replace(probe_results=own.probe_results._replace(heard=(), unheard=()))
+
+    def _apply_to_link(
+        self,
+        own: NodeProfile,
+        device: str,
+        neighbours: Mapping[Address, WatchedLink],
+        presence: Presence,
+        now: float,
+    ) -> NodeProfile:
+        state, results = self._links[device], own.probe_results
+        source = ip_address(next(iter(neighbours.values())).source)
+        is_reported, is_accused = source in presence.cut_off, source in presence.unresponsive
+        hears_nobody = all(address in results.unheard for address in neighbours)
+        hears = any(address in results.heard for address in neighbours)
+        state.update_verdict(now, is_reported=is_reported, hears=hears, hears_nobody=hears_nobody)
+        is_dead = now >= state.dead_at
+        has_live_neighbour = any(link.node in presence.live for link in neighbours.values())
+        if hears_nobody and has_live_neighbour and (is_dead or is_accused or device in results.isolated):
+            state.faulty_since = min(state.faulty_since, now)
+        else:
+            state.faulty_since = math.inf
+        # A restarted watcher learns from gossip that its probes used to work. Two nodes without a witness
+        # cannot tell whose link has failed, so they report each other, and both announce.
+        state.silent = {
+            address
+            for address, link in neighbours.items()
+            if link.is_needed and address not in results.heard and not is_dead
+            if address in state.silent or address in presence.silent or (is_accused and len(neighbours) == 1)
+        }
+        if is_dead:
+            return _with_dead_link(own, device, neighbours)
+        learned = [key for key in results.unheard if key in state.silent and key not in results.silent]
+        results = results._replace(
+            silent=(*results.silent, *learned),
+            cut_off=(*results.cut_off, *_find_cut_off(neighbours, results, presence)),
+        )
+        if now < state.cut_off_until:
+            # Take no address until this node's own probes have confirmed or refuted the report.
+            results = results._replace(isolated=(*results.isolated, device))
+        return own._replace(probe_results=results)
+
+
+def _find_cut_off(
+    neighbours: Mapping[Address, WatchedLink], results: ProbeResults, presence: Presence
+) -> list[Address]:
+    """
+    Returns the watched links of live nodes that do not respond, although another neighbour does.
+
+    A gateway counts only if that node probes it too, because a network may drop just the probes among nodes.
+    """
+    heard = [address for address in neighbours if address in results.heard]
+    return [
+        address
+        for address, link in neighbours.items()
+        if link.is_needed and address in results.unheard and link.node in presence.live
+        if any(neighbours[other].node or other in presence.gateways_of(link.node) for other in heard)
+    ]
+
+
+def _with_dead_link(own: NodeProfile, device: str, neighbours: Collection[Address]) -> NodeProfile:
+    """Returns a profile in which a link ranks last, takes no address, and blames none of its neighbours."""
+
+    def elsewhere(addresses: Sequence[Address]) -> tuple[Address, ...]:
+        return tuple(address for address in addresses if address not in neighbours)
+
+    results = own.probe_results
+    return own._replace(
+        links=tuple(
+            link._replace(state="recovering") if (link.name, link.state) == (device, "up") else link
+            for link in own.links
+        ),
+        probe_results=results._replace(
+            silent=elsewhere(results.silent),
+            quiet=elsewhere(results.quiet),
+            isolated=(*results.isolated, device),
+        ),
+    )

@@ -24,6 +24,7 @@ from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.choice import choices_in, targets_in
 from weaveipam.routing.services.claims import LIFETIME_S, Claims
@@ -42,6 +43,7 @@ class _Processes:
 
     election: ElectionState
     nodes: NodeProbes
+    proxy: ProxyHealth
     claims: Claims = field(default_factory=Claims)
     inputs: Inputs = field(default_factory=lambda: Inputs(None, None))
     seen: object = None
@@ -53,6 +55,7 @@ class _Processes:
     elect_at: float = 0.0
     turn_at: float = 0.0
     probe_at: float = 0.0
+    check_at: float = 0.0
 
 
 class _Prober:
@@ -93,6 +96,14 @@ class Segment:
         """The address of the Service that started on each node."""
         self.endpoints = {name: name for name in names}
         """The nodes with an endpoint of each Service."""
+        self.changed: dict[str, dict[str, Any]] = {}
+        """The attributes in which each Service differs from an ordinary one."""
+        self.proxies: dict[str, Response] = dict.fromkeys(names, "closed")
+        """How the health port of each node's kube-proxy responds."""
+        self.flushed: set[str] = set()
+        """Nodes that have lost the rules of their kube-proxy."""
+        self._proxy_memory: dict[str, frozenset[str] | None] = {}
+        self._snapshots: dict[str, dict[str, AnnouncedService]] = {}
         self.cordoned: set[str] = set()
         self.off: set[str] = set()
         self.deaf: set[str] = set()
@@ -141,11 +152,22 @@ class Segment:
 
     def findings(self) -> list[tuple[str, str]]:
         """The node and the kind of each finding."""
-        return sorted(
-            (name, problem.kind)
-            for name, processes in self._running.items()
-            for problem in processes.election.links.findings(self.cluster.now)
-        )
+        found = []
+        for name, processes in self._running.items():
+            is_used_elsewhere = bool(processes.election.results.election.presence.proxying)
+            problems = processes.proxy.findings(name, is_used_elsewhere=is_used_elsewhere)
+            problems += processes.election.links.findings(self.cluster.now)
+            found += [(name, problem.kind) for problem in problems]
+        return sorted(found)
+
+    def add_service(self, service: str, nodes: str) -> None:
+        """Creates a Service with endpoints on these nodes."""
+        self.addresses[service] = ip_address("10.0.0.20") + len(self.addresses)
+        self.endpoints[service] = nodes
+
+    def change(self, service: str, **attributes: Any) -> None:
+        """Changes some attributes of an `AnnouncedService`."""
+        self.changed[service] = self.changed.get(service, {}) | attributes
 
     def restart(self, names: str, pause_s: float = 5) -> None:
         """Restarts the processes of one node after the other, as a rollout does."""
@@ -162,6 +184,7 @@ class Segment:
 
     def stop(self, name: str) -> None:
         """Ends the processes of a node."""
+        self._proxy_memory[name] = self._running[name].proxy.memory
         self._stored[name] = self._running.pop(name).election.hosts
         self.cluster.crash(name)
 
@@ -193,10 +216,15 @@ class Segment:
     def _start_processes(self, name: str) -> None:
         election = ElectionState(name, self._stored.get(name, {}), self.cluster.now)
         log = PlainLog("json", Level.ERROR, io.StringIO())
-        self._running[name] = _Processes(election, NodeProbes(partial(_Prober, self, name), log))
+        proxy = ProxyHealth(self._proxy_memory.get(name), self.cluster.now)
+        self._running[name] = _Processes(election, NodeProbes(partial(_Prober, self, name), log), proxy)
 
     def _serve(self, name: str, processes: _Processes, now: float) -> None:
-        seen = self.cluster.running(name).revision, dict(self.endpoints), name in self.cordoned
+        if now >= processes.check_at:
+            processes.proxy.note_response(self.proxies[name], now)
+            processes.check_at = now + POLL_S
+        services = dict(self.endpoints), dict(self.changed)
+        seen = self.cluster.running(name).revision, services, name in self.cordoned, processes.proxy.status
         if seen != processes.seen or now >= processes.elect_at:
             processes.seen = seen
             self._elect(name, processes, now)
@@ -219,12 +247,16 @@ class Segment:
                 [Announced(str(address), "local")],
                 is_local=False,
                 endpoints=[*self.endpoints[service]],
-            )
+            )._replace(**self.changed.get(service, {}))
             for service, address in self.addresses.items()
         ]
+        snapshot = {service.name: service for service in services}
+        processes.proxy.note_services(snapshot, self._snapshots.get(name, {}), now)
+        self._snapshots[name] = snapshot
         known, members = processes.election.results.services, processes.inputs.members
         processes.inputs = processes.inputs._replace(
             services={service.name: service for service in services if service != known.get(service.name)},
+            proxy=processes.proxy.status,
             is_cordoned=name in self.cordoned,
             members=self.cluster.answer(name, GetMembers(members.revision if members else None)),
             pools=self.cluster.answer(name, GetServicePools()),
@@ -243,6 +275,8 @@ class Segment:
         link = Link("eth0", (ip_interface(f"10.0.0.{1 + self.names.index(name)}/24"),), name, is_default=True)
         held = frozenset(self._held[name])
         report = NodeProfile((link,), self._gateways, dict(processes.claims.conflicts))
+        if name in self.flushed and processes.response["checks_proxy_rules"]:
+            report = report._replace(unproxied=(4,))
         return report._replace(is_holding=bool(held), held=held, probe_results=processes.nodes.probe_results)
 
     def _turn(self, name: str, processes: _Processes, now: float) -> None:

@@ -15,6 +15,7 @@ from weaveipam.routing.check.kube_proxy import (
     HEALTH_PORT,
     flushed_findings,
     kube_proxy_findings,
+    lacks_rules,
     pod_prefixes,
 )
 from weaveipam.routing.owners import read
@@ -116,6 +117,24 @@ def test_a_manual_pool_counts_only_with_a_local_pod(segments: Segments) -> None:
     assert PODS[1:] == within(node, lambda: pod_prefixes(view, PODS))
     within(node, lambda: subprocess.run(["sh", "-ec", POD], check=True))
     assert PODS == within(node, lambda: pod_prefixes(view, PODS))
+
+
+@pytest.mark.parametrize(
+    ("script", "versions"),
+    [
+        ("true", [4, 6]),
+        (iptables(""), [4, 6]),
+        (f"{iptables('')} iptables -t nat -A PREROUTING -j KUBE-SERVICES", [6]),
+        (nftables("", "ip6", "services"), [4]),
+    ],
+    ids=["rebooted", "flushed", "iptables", "nftables"],
+)
+def test_missing_rules(segments: Segments, script: str, versions: list[int]) -> None:
+    """An IP version lacks rules unless incoming packets reach those of some proxy mode."""
+    node = segments.add("a", 0, 1)
+    within(node, lambda: subprocess.run(["sh", "-ec", script], check=True))
+
+    assert versions == within(node, lambda: [*filter(lacks_rules, (4, 6))])
 
 
 def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) -> None:

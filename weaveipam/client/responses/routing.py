@@ -184,6 +184,8 @@ class Announcements(TypedDict):
     """The interfaces that this node probes."""
     calico: list[CalicoDetection]
     """Calico's autodetection. This node adds no address that Calico could choose. Empty without Calico."""
+    checks_proxy_rules: bool
+    """Whether this node's kube-proxy has failed, so that the node checks whether its rules still exist."""
     in_use: dict[str, str]
     """
     The addresses of gateways and of the API server, and those that the nodes' subnets reserve, each with its

@@ -43,7 +43,7 @@ _NAMES = {
         pool-not-routed pool-overlaps nodes-unreachable node-address-in-pool address-not-announced
         cni-not-installed different-routes-mode different-routes-vni different-routes-port
         firewall-drops-services service-address-conflict service-address-filtered kube-proxy-rules-flushed
-        service-link-dead
+        service-link-dead kube-proxy-down
     """,
     Kind("network", "warning"): """
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection

@@ -132,6 +132,10 @@ class NodeProfile(NamedTuple):
     """
     is_cordoned: bool = False
     """Whether the node holds layer 2 addresses and may be shut down soon."""
+    has_kube_proxy: bool = False
+    """Whether the node is known to have a healthy kube-proxy."""
+    unproxied: tuple[int, ...] = ()
+    """The IP versions in which a failed kube-proxy has left no rules. Not published."""
 
 
 def _flatten(profile: NodeProfile) -> dict[str, Any]:
@@ -182,6 +186,8 @@ def profile_from_document(document: Any) -> NodeProfile:
             held=frozenset(map(_parse_address, values["held"])),
             terms=_parse_terms(values["terms"]),
             is_cordoned=_require_type(bool, values["is_cordoned"]),
+            has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
+            unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),
             probe_results=ProbeResults(
                 has_lost_gateway=_require_type(bool, values["has_lost_gateway"]),
                 silences=_require_type(int, values["silences"]),
@@ -250,6 +256,7 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     """
     published = profile._replace(
         held=frozenset(),
+        unproxied=(),
         probe_results=profile.probe_results._replace(
             isolated=(), is_deaf=False, has_lost_gateway=False, heard=(), unheard=()
         ),

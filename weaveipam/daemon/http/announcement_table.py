@@ -33,6 +33,7 @@ class Summary(NamedTuple):
     in_use: Mapping[str, str] = {}
     watched: Sequence[responses.WatchedLink] = ()
     calico: Sequence[responses.CalicoDetection] = ()
+    checks_proxy_rules: bool = False
 
 
 class _Entry(NamedTuple):

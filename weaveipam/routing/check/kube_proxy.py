@@ -26,6 +26,7 @@ from weaveipam.routing.check.nftables_rules import Expression, data, number, tex
 from weaveipam.routing.iptables import Iptables, IptablesError, in_use
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.nft_netlink import generation
 from weaveipam.routing.pod_links import pod_device, read_parts
 from weaveipam.routing.services.addresses import read_host_addresses
 
@@ -100,6 +101,17 @@ def _is_flushed(version: int) -> bool:
         incoming = "".join(rules("PREROUTING"))
         return bool(incoming) and "-j KUBE-SERVICES" not in incoming and any(rules("KUBE-SERVICES"))
     return False
+
+
+def lacks_rules(version: int) -> bool:
+    """Returns whether incoming packets reach no rules of kube-proxy, in any mode. False if unknown."""
+    try:
+        chains = [iptables.run(version, ["-t", "nat", "-S", "PREROUTING"]) for iptables in in_use()]
+        if not any(chains) or any("-j KUBE-SERVICES" in (rules or "") for rules in chains):
+            return False
+        return generation() is None or not chain_rules(version, _TABLE, "services")
+    except (IptablesError, OSError):
+        return False
 
 
 def _is_running() -> bool:

@@ -30,6 +30,7 @@ from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile, profile_to_document
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import Port, ServicePorts
+from weaveipam.routing.check.kube_proxy import lacks_rules
 from weaveipam.routing.kernel_events import LinkEvents
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
@@ -93,6 +94,7 @@ class Announcer:
         self._nodes = NodeProbes(open_prober, log)
         self._targets: list[Target] = []
         self._targets_changed = threading.Event()
+        self._unproxied: tuple[int, ...] = ()
         self.exported: frozenset[Prefix] = frozenset()
         """The prefixes of this node's `remote` (BGP) addresses. Empty unless `export_table` is set."""
         self.ports: ServicePorts | None = None
@@ -143,6 +145,7 @@ class Announcer:
         threading.Thread(target=self._run, args=arguments, name="announcer", daemon=True).start()
         threading.Thread(target=self._poll_daemon, name="announcements", daemon=True).start()
         threading.Thread(target=self._probe_nodes, name="node probes", daemon=True).start()
+        threading.Thread(target=self._check_proxy_rules, name="kube-proxy", daemon=True).start()
 
     def _poll_daemon(self) -> None:
         """Long-polls the daemon on behalf of the loop, so that the loop can also wait for kernel events."""
@@ -175,6 +178,13 @@ class Announcer:
             if probe_results != self._nodes.probe_results:
                 self._wake_loop()
             self._targets_changed.wait(None if due_at == math.inf else due_at - time.monotonic())
+
+    def _check_proxy_rules(self) -> None:
+        """Looks for the rules of a failed kube-proxy, in its own thread because iptables can block."""
+        while True:
+            versions = (4, 6) if self._response.get("checks_proxy_rules") else ()
+            self._unproxied = tuple(filter(lacks_rules, versions))
+            time.sleep(WAIT_S)
 
     def _update_targets(self, holder: AddressHolder) -> None:
         """Passes the latest probe targets to the probing thread, except those on links that are down."""
@@ -319,9 +329,10 @@ class Announcer:
                 self._update_routes()
         probe_results = self._nodes.probe_results
         return profile._replace(
+            unproxied=self._unproxied,
             probe_results=probe_results._replace(
                 isolated=probe_results.isolated + holder.interfaces.unplugged
-            )
+            ),
         )
 
 

@@ -105,7 +105,7 @@ def has(*endpoints: str) -> Callable[[Mirror], bool]:
     def holds(services: Mirror) -> bool:
         snapshot = services.snapshot()
         return snapshot is not None and wanted == [
-            s._replace(endpoints=[*s.endpoints], created="") for s in snapshot.services
+            s._replace(endpoints=[*s.endpoints], created="", backends=0) for s in snapshot.services
         ]
 
     return holds
@@ -242,6 +242,16 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     for text in ("", "{}", "[[7], {}]", "[[], []]"):
         file.write_text(text)
         assert read_snapshot(file) is None
+
+
+def test_snapshot_stores_the_backends_separately(tmp_path: Path) -> None:
+    """A snapshot keeps the checksum of the endpoints, but not among the seven fields that 0.6.0 reads."""
+    file = tmp_path / "snapshot"
+    snapshot = Snapshot([AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"], backends=5)], [])
+
+    write_snapshot(file, snapshot)
+
+    assert (snapshot, 7) == (read_snapshot(file), len(json.loads(file.read_text())[0][0]))
 
 
 def test_snapshot_stores_layer2_as_local(tmp_path: Path) -> None:

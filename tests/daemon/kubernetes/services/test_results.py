@@ -19,6 +19,7 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.kube.service_status import Announced, Announcers
 from weaveipam.routing.services.choice import Choices, choices_in
@@ -39,7 +40,7 @@ def host_of(name: str) -> str:
 def plain_profile(name: str, length: int = 24) -> NodeProfile:
     """The profile of a healthy node with one link."""
     link = Link("eth0", (ip_interface(f"{host_of(name)}/{length}"),), f"mac {name}", is_default=True)
-    return NodeProfile((link,), terms={})
+    return NodeProfile((link,), terms={}, has_kube_proxy=True)
 
 
 class World:
@@ -167,7 +168,7 @@ def change_node(world: World, rng: Random) -> None:
         {"selectors": PoolRules((), [DMZ]).apply_to_profile(node, {"dmz": ""}).selectors},
         {"terms": None},
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
-        *({flag: False} for flag in ("is_running", "is_ready")),
+        *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy")),
         {"probe_results": ProbeResults(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
         {"probe_results": ProbeResults(isolated=("eth0",))},
     ]
@@ -186,7 +187,8 @@ def change_probes(world: World, rng: Random) -> None:
         for share in (0.3, 0.1, 0.3)
     )
     changes: list[dict[str, Any]] = [
-        {"probe_results": ProbeResults(silent, quiet, rng.randrange(3), deaf)},
+        {"probe_results": ProbeResults(silent, quiet, rng.randrange(3), deaf, cut_off=deaf)},
+        {"probe_results": ProbeResults(unheard=tuple(ip_address(host_of(other)) for other in NAMES))},
         {"probe_results": node.probe_results._replace(silent=node.probe_results.quiet)},
         {"conflicts": {ip_address(address): f"mac {rng.choice(NAMES)}" for address in node.terms or ()}},
     ]
@@ -211,6 +213,7 @@ def change_daemon(world: World, rng: Random) -> None:
     changes: list[dict[str, Any]] = [
         {"pools": ServicePools((pool,), rng.choice([(), (), (("dmz", ""),), ((EXCLUDED, ""),)]))},
         {"is_ready": rng.random() < 0.8},
+        {"proxy": ProxyStatus(False, rng.random() < 0.7, rng.random() < 0.7, frozenset(world.services))},
         {"is_cordoned": rng.random() < 0.3},
         {"servers": rng.sample(ADDRESSES, rng.randrange(2))},
         {"node_addresses": rng.sample(ADDRESSES, rng.randrange(2))},

@@ -327,11 +327,14 @@ def write_snapshot(file: Path, snapshot: Snapshot) -> None:
     """Stores a snapshot for a start without the API server. If the disk is full, the previous one stays."""
     with contextlib.suppress(OSError):
         if snapshot.services:
-            # COMPAT(0.6.0, stored): that release ignores the last element, and announces in `local` mode.
-            services = [it._replace(addresses=without_layer2(it.addresses)) for it in snapshot.services]
+            # COMPAT(0.6.0, stored): that release ignores the last two elements, and uses `local` mode.
+            services = [it._replace(addresses=without_layer2(it.addresses))[:-1] for it in snapshot.services]
+            backends = {service.name: service.backends for service in snapshot.services}
             layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
             # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
-            content = json.dumps([services, {}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2])
+            content = json.dumps(
+                [services, {}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
+            )
             files.replace(file, content.encode(), 0o600)
         else:
             file.unlink(missing_ok=True)
@@ -346,7 +349,11 @@ def read_snapshot(file: Path) -> Snapshot | None:
             AnnouncedService(name, with_layer2((Announced(*entry) for entry in addresses), layer2), *more)
             for name, addresses, *more in stored[0]
         ]
-        services = [service._replace(announcers=announcers_from(service.announcers)) for service in services]
+        backends = stored[6] if stored[6:] else {}
+        services = [
+            it._replace(announcers=announcers_from(it.announcers), backends=backends.get(it.name, 0))
+            for it in services
+        ]
         # COMPAT(0.1.0, stored): that release stored none of these three fields.
         servers, hosts, calico = (*stored[2:], (), (), ())[:3]
         pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}

@@ -66,6 +66,8 @@ class AnnouncedService(NamedTuple):
     """The Service's `creationTimestamp`."""
     announcers: tuple[Announcers, ...] = ()
     """The announcers that the Service's group allows. The settings of the address's pool take precedence."""
+    backends: int = 0
+    """A checksum of the endpoints' addresses and ports, which changes when kube-proxy's rules must change."""
 
 
 class NodeChoice(NamedTuple):
@@ -340,6 +342,28 @@ class NodeElection:
             )
         return self._choose_local(choice, rule, services)
 
+    def has_substitute(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> bool:
+        """
+        Returns whether an address falls to this node, although one with a healthy kube-proxy could take it.
+
+        This node's own failure for the address is ignored, so declining it does not alter the result.
+        """
+        if choice.owner or choice.reason == "NoEndpoints":
+            return False
+        address, rule = _parse_address(choice.address), self._rule_of(choice, services)
+        failed = self._failures.get(address, {}).keys() - {self._me}
+        if choice.mode == "remote":
+            nodes = self._candidates.remote(rule).nodes
+            is_elected = self._me in nodes
+        else:
+            segment = self._candidates.local(rule, address)
+            nodes = segment.steady
+            is_elected = self._me == self._elect_on(segment, choice.address, services, failed)
+        if (required := _required_nodes(services)) is not None:
+            nodes &= required
+            is_elected &= self._me in required
+        return is_elected and any(name in self.presence.proxying and name not in failed for name in nodes)
+
     def _rule_of(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> Rule:
         rule = self._rules.of(_parse_address(choice.address), services[0].announcers)
         return rule._replace(is_layer2=choice.mode == "layer2")
@@ -364,10 +388,7 @@ class NodeElection:
         address = _parse_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
-        ranks = (segment.steady, segment.responsive, segment.nodes)
-        eligible = (nodes.difference(failures) if failures else nodes for nodes in ranks)
-        incumbents = self._incumbents(self._terms.get(choice.address, {}), segment, services)
-        node = _elect_node(choice.address, services, _required_nodes(services), eligible, incumbents)
+        node = self._elect_on(segment, choice.address, services, failures)
         if node is None:
             return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
         choice = choice._replace(
@@ -377,6 +398,15 @@ class NodeElection:
             is_fast=rule.is_fast,
         )
         return self._apply_probes(choice, node, segment, services)
+
+    def _elect_on(
+        self, segment: Segment, address: str, services: Sequence[AnnouncedService], failed: Collection[str]
+    ) -> str | None:
+        """Returns the best node of a segment for an address, apart from the `failed` ones, or None."""
+        ranks = (segment.steady, segment.responsive, segment.nodes)
+        eligible = (nodes.difference(failed) if failed else nodes for nodes in ranks)
+        incumbents = self._incumbents(self._terms.get(address, {}), segment, services)
+        return _elect_node(address, services, _required_nodes(services), eligible, incumbents)
 
     def _incumbents(
         self, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]

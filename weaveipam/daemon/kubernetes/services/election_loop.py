@@ -37,6 +37,7 @@ from weaveipam.daemon.kubernetes.services.cache import (
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
+from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch
 from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
@@ -72,6 +73,8 @@ class ElectionLoop:
         is_cordoned: Callable[[], bool] = lambda: False,
     ) -> None:
         self._file = data_dir / FILE_NAME
+        self._name = name
+        self._proxy = ProxyWatch(data_dir)
         self._ask = ask
         self._reported = reported
         self._is_ready = is_ready
@@ -112,7 +115,9 @@ class ElectionLoop:
 
     def findings(self) -> list[Problem]:
         """Returns the faults of this node that keep it from serving Service addresses."""
-        return self._state.links.findings(time.monotonic())
+        is_used_elsewhere = bool(self._state.results.election.presence.proxying)
+        problems = self._proxy.health.findings(self._name, is_used_elsewhere=is_used_elsewhere)
+        return problems + self._state.links.findings(time.monotonic())
 
     def held(self) -> list[tuple[str, AnnouncedService]]:
         """Returns the Service addresses on this node, each with each of its Services."""
@@ -162,6 +167,7 @@ class ElectionLoop:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_services())
             group.create_task(self._store_snapshots())
+            group.create_task(self._proxy.follow(lambda: bool(self._state.results.services), self._due.set))
             while True:
                 self._new_report.clear()
                 self._due.clear()
@@ -225,6 +231,7 @@ class ElectionLoop:
             last_error=self._services.last_error,
             servers=servers,
             calico=last.calico if calico is None else tuple(calico),
+            proxy=self._proxy.health.status,
         )
 
     def _take_changes(self) -> tuple[Mapping[str, AnnouncedService | None] | None, Sequence[str]]:
@@ -233,6 +240,7 @@ class ElectionLoop:
         if changes is None:
             return self._stored if self._inputs.services is None else {}, self._inputs.servers
         services = {name: item for name, item in changes.services.items() if item != known.get(name)}
+        self._proxy.health.note_services(services, self._stored or known, time.monotonic())
         return services, changes.servers
 
     def _will_have_services(self, changes: Mapping[str, AnnouncedService | None]) -> bool:

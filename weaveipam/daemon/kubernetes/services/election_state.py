@@ -33,6 +33,7 @@ from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layou
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
+from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.daemon.kubernetes.services.terms import BASE, advance_terms
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
@@ -84,6 +85,7 @@ class Inputs(NamedTuple):
     servers: Sequence[str] = ()
     """The addresses of the API server."""
     calico: Sequence[CalicoDetection] = ()
+    proxy: ProxyStatus = ProxyStatus()
 
 
 class Outcome(NamedTuple):
@@ -131,6 +133,8 @@ class ElectionState:
         self.links = LinkHealth(name)
         self._watched: Sequence[WatchedLink] = ()
         """The links of other hosts that this node probes, as of the latest step."""
+        self._declined: Mapping[Address, str] = {}
+        """The addresses that this node leaves to others because its kube-proxy has failed."""
         self._members = Members()
         self._started_at = now
         self._discovery_until = self._unready_at = math.inf
@@ -180,6 +184,10 @@ class ElectionState:
             own = self.links.apply(own, self._watched, self.results.election.presence, now)
         profile = self._update_own(own, view.rules, inputs)
         self._update_election(view, [self._name])
+        if (declined := self._find_declined(own, inputs.proxy)) != self._declined:
+            self._declined = declined
+            profile = self._update_own(own, view.rules, inputs)
+            self._update_election(view, [self._name])
         self._update_table(inputs, own, now)
         if is_reported:
             self._reported = inputs.reported_at, self.table.version
@@ -187,6 +195,15 @@ class ElectionState:
         if own is None and inputs.is_enabled:
             profile = _interim_profile(members.published or b"", is_ready=inputs.is_ready)
         return Outcome(None if members.published in (None, profile) else profile, self._wake_at(inputs, now))
+
+    def _find_declined(self, own: NodeProfile | None, proxy: ProxyStatus) -> Mapping[Address, str]:
+        if own is None or not self._prefers_others(proxy):
+            return {}
+        return proxy.decline(self.results.substitutable(self._declined), own)
+
+    def _prefers_others(self, proxy: ProxyStatus) -> bool:
+        """Returns whether kube-proxy is failing on this node, but healthy on another."""
+        return proxy.is_failing and bool(self.results.election.presence.proxying)
 
     def _wake_at(self, inputs: Inputs, now: float) -> float:
         deadlines = (
@@ -213,6 +230,7 @@ class ElectionState:
                 probe_results=report.probe_results._replace(is_deaf=self._is_deaf(report)),
                 is_holding=report.is_holding and now < self._unready_at + UNREADY_GRACE_S,
                 is_cordoned=report.is_holding and inputs.is_cordoned,
+                has_kube_proxy=inputs.proxy.is_healthy,
             )
         if now < self._started_at + FIRST_REPORT_TIMEOUT_S:
             return None
@@ -299,6 +317,7 @@ class ElectionState:
             self._own, self._encoded = None, (None, b"")
             return b""
         own = with_relevant_conflicts(own, self.results.election.presence.names)
+        own = own._replace(failures={**own.failures, **self._declined})
         own = rules.apply_to_profile(own, dict(inputs.pools.labels))
         own = own._replace(terms=self._update_terms(own, has_report=inputs.report is not None))
         if own != self._encoded[0]:
@@ -365,6 +384,7 @@ class ElectionState:
             members=results.election.reachability if results.has_addresses else "",
             watched=[link.document() for link in self._watched],
             calico=inputs.calico,
+            checks_proxy_rules=self._prefers_others(inputs.proxy) and not inputs.proxy.is_healthy,
         )
         self.table.update(summary, changes)
 

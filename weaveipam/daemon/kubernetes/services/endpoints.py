@@ -7,9 +7,11 @@ The API server filters out the endpoint changes of other Services, which are the
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from dataclasses import dataclass, field
 from functools import partial
+from hashlib import blake2b
 from typing import TypeAlias
 
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
@@ -95,10 +97,11 @@ class EndpointCache:
         if service.name not in self._slices:
             return service
         parts = self._slices[service.name].values()
-        ready = {node for part in parts for node in part["ready"]}
         # Like kube-proxy, use terminating pods only if there are no others.
+        state = "ready" if any(part["ready"] for part in parts) else "serving"
         return service._replace(
-            endpoints=sorted(ready or {node for part in parts for node in part["serving"]})
+            endpoints=sorted({node for part in parts for node in part[state]}),
+            backends=sum(sum(part[state].values()) for part in parts),
         )
 
     async def follow(self) -> None:
@@ -187,14 +190,26 @@ class EndpointCache:
 
 
 def reduce_slice(item: Object) -> Object:
-    """Reduces an EndpointSlice to its Service and the nodes of its endpoints."""
+    """Reduces an EndpointSlice to its Service, and a checksum of the endpoints on each node."""
     metadata = item["metadata"]
-    states = [(node_of(entry), entry.get("conditions") or {}) for entry in item.get("endpoints") or ()]
+    ports = sorted(f"{port.get('name')} {port.get('port')}" for port in item.get("ports") or ())
+    ready: Counter[str] = Counter()
+    serving: Counter[str] = Counter()
+    for entry in item.get("endpoints") or ():
+        # A sum depends neither on the order of the endpoints, nor on their distribution over slices.
+        checksum = int.from_bytes(
+            blake2b(f"{entry.get('addresses')}{ports}".encode(), digest_size=4).digest()
+        )
+        conditions = entry.get("conditions") or {}
+        if conditions.get("ready") is not False:
+            ready[node_of(entry)] += checksum
+        if conditions.get("serving"):
+            serving[node_of(entry)] += checksum
     return {
         **only_identity(item),
         "service": f"{metadata['namespace']}/{metadata['labels'].get(SERVICE_NAME)}",
-        "ready": {node for node, conditions in states if conditions.get("ready") is not False},
-        "serving": {node for node, conditions in states if conditions.get("serving")},
+        "ready": ready,
+        "serving": serving,
     }
 
 

@@ -73,6 +73,10 @@ class Presence:
         """The subset of `quiet` that is reported as silent. Those nodes lose all their Service addresses."""
         self.cut_off = frozenset(address for results in watchers for address in results.cut_off)
         """The node addresses that do not respond to a watcher whose own link works (see `link_health`)."""
+        self.proxying = frozenset(
+            name for name, node in profiles.items() if node.has_kube_proxy and name in live and name != me
+        )
+        """The other live nodes that have a healthy kube-proxy."""
         self.names = names_by_hardware(profiles)
         """The name of the node that has each MAC address."""
         deaf = {address for results in watchers for address in results.deaf}

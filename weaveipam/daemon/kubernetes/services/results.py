@@ -14,7 +14,7 @@ The results always equal those of a new `NodeElection` for all addresses. This m
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from typing import NamedTuple, TypeVar
 
@@ -48,6 +48,7 @@ class ElectionResults:
     """The choices of the daemon `me`. The `update` methods only note changes, until `elect` is called."""
 
     def __init__(self, me: str) -> None:
+        self._me = me
         self.election = NodeElection(me, ClusterView({}, (), {}), PoolRules())
         self.services: dict[str, AnnouncedService] = {}
         self.announcers: Counter[Announcers] = Counter()
@@ -114,6 +115,28 @@ class ElectionResults:
                 self._count_links(after, 1)
         self._stale = set()
         return changes
+
+    def substitutable(self, declined: Iterable[Address]) -> Iterator[tuple[NodeChoice, bool]]:
+        """
+        Yields the choices for which `NodeElection.has_substitute` is true, including pending changes.
+
+        Each comes with whether the last `elect` gave the address to this node. `declined` are the addresses
+        that this node already leaves to others, which come first.
+        """
+        own = {
+            key: it.choice
+            for key, it in self._results.items()
+            if it.choice.here or it.choice.chosen == self._me
+        }
+        for address in dict.fromkeys((*map(str, declined), *sorted({*own, *self._stale}))):
+            if users := sorted(self._users.get(address, {}).items()):
+                services = [self.services[name] for name, _ in users]
+                if address in self._stale:
+                    choice = self.election.choose(services[0].addresses[users[0][1]], services)
+                else:
+                    choice = self._results[address].choice
+                if self.election.has_substitute(choice, services):
+                    yield choice, address in own and own[address].here
 
     def has(self, address: str) -> bool:
         """Returns whether a Service has an address. It is safe to call from another thread."""

@@ -1,0 +1,71 @@
+"""The health checks of kube-proxy, against servers on the loopback interface."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+import pytest
+
+from support.patience import PATIENCE_S
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService
+from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch, check_health
+
+
+@asynccontextmanager
+async def serving(statuses: Mapping[str, object]) -> AsyncIterator[int]:
+    """Runs a server that responds to each path with a status, and yields its port."""
+
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            path = (await reader.readuntil(b"\r\n\r\n")).split()[1].decode()
+            writer.write(f"HTTP/1.0 {statuses.get(path, 404)} Text\r\n\r\n".encode())
+
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        yield server.sockets[0].getsockname()[1]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "response"),
+    [
+        ({"/livez": 200, "/healthz": 503}, "healthy"),
+        ({"/livez": 503}, "stuck"),
+        ({"/healthz": 200}, "healthy"),
+        ({"/healthz": 503}, "stuck"),
+        ({}, "closed"),
+        ({"/livez": "x" * 100_000}, "closed"),
+    ],
+)
+async def test_responses(statuses: Mapping[str, object], response: str) -> None:
+    """`/healthz` counts only without `/livez`, and another program's response does not count at all."""
+    async with serving(statuses) as port:
+        assert response == await check_health(port, PATIENCE_S)
+
+
+async def test_no_response() -> None:
+    """A closed port is distinguished from a process that does not respond."""
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        assert "closed" == await check_health(server.getsockname()[1], PATIENCE_S)
+        server.listen()
+        assert "hung" == await check_health(server.getsockname()[1], 0.01)
+
+
+async def test_the_next_process_knows_what_is_outdated(tmp_path: Path) -> None:
+    """That kube-proxy has responded, and which changes it has missed, survives a restart."""
+    statuses = {"/livez": 200}
+    async with serving(statuses) as port:
+        first = ProxyWatch(tmp_path, port)
+        await first.check()
+        statuses.clear()
+        first.health.note_services({"a/b": AnnouncedService("a/b", [], False, [])}, {}, time.monotonic())
+        await first.check()
+
+        second = ProxyWatch(tmp_path, port)
+        await second.check()
+
+    assert (True, frozenset({"a/b"})) == (second.health.status.is_failing, second.health.status.outdated)

@@ -16,12 +16,14 @@ import pytest
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.add_on import NAD_CRD, configure_pod_network, nad
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell
 from support.management import until
 from weaveipam import __version__
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
+from weaveipam.routing.services.responder import read_responding
 
 pytestmark = [
     needs_helm,
@@ -71,10 +73,10 @@ def start_pod_network(user: User, node: Node) -> None:
 
 
 def network_state(node: Node) -> set[str]:
-    """One line for each CNI file, route, rule, device and forwarding setting, except those of kube-proxy."""
+    """One line for each CNI file, route, rule, address, device and sysctl, except kube-proxy's."""
     script = """
         find /etc/cni/net.d /opt/cni/bin -type f -printf '%p %i %s %T@\\n'
-        ip route; ip rule; ls /sys/class/net
+        ip route; ip rule; ip -4 -brief address; ls /sys/class/net
         iptables-save | grep ^-A | grep -v KUBE-
         cd /proc/sys/net; grep . ipv?/conf/*/forwarding ipv4/conf/*/rp_filter ipv6/conf/*/accept_ra
     """
@@ -118,7 +120,7 @@ def install(user: User) -> None:
 
     workload.apply(user.cluster, [NAD])
     user.repeat(f"kubectl get weavepools | grep {FIRST}")
-    pools = [{"name": "lan", "ranges": [f"{SERVICE_ADDRESS}-192.0.2.219"]}]
+    pools = [{"name": "lan", "ranges": [f"{SERVICE_ADDRESS}-192.0.2.219"], "services": "layer2"}]
     user.run(f"{UPGRADE} --set-json 'services.pools={json.dumps(pools)}'")
     user.run("kubectl create service loadbalancer web --tcp=80")
     wait_for_service(user)
@@ -136,7 +138,7 @@ def add_and_lose_a_node(user: User, taken: set[str]) -> None:
     user.run(f"kubectl exec node-1 -- ping -c1 -W5 {address}")
 
     user.run(f"kubectl label node node-1 node-2 {EXCLUDED}=true")  # moves the Service to the new node
-    until(lambda: SERVICE_ADDRESS in shell(node, "ip address"))
+    until(lambda: in_network(user.cluster.network.node(node.number), read_responding))
     node.halt()
     user.run(f"kubectl delete node {node.name}; kubectl label node node-1 node-2 {EXCLUDED}-")
     user.run(f"kubectl delete --force pod/{node.name}; kubectl -n kube-system delete --force {daemon}")
@@ -164,7 +166,7 @@ def test_the_other_pod_network_is_untouched(user: User) -> None:
         user.run(f"{WEAVEIPAM} check --network")
         add_and_lose_a_node(user, {first, second})
 
-        ours = re.compile(r"^/opt/cni/bin/weaveipam |WEAVEIPAM-(SERVICES|MOVED|HOST-PORTS)")
+        ours = re.compile(r"^/opt/cni/bin/weaveipam |WEAVEIPAM-MOVED")
         assert before == [{line for line in network_state(node) if not ours.search(line)} for node in nodes]
         assert "NetworkUnavailable" not in user.run("kubectl get nodes -o json")
         assert "NotEnforced" not in user.run("kubectl get events")
@@ -179,7 +181,7 @@ def test_the_other_pod_network_is_untouched(user: User) -> None:
 
     nodes_are_clean(user)
     assert before == [network_state(node) for node in nodes]
-    assert not any(SERVICE_ADDRESS in shell(node, "ip address") for node in nodes)
+    assert not any(in_network(user.cluster.network.node(node.number), read_responding) for node in nodes)
 
 
 @pytest.mark.nightly

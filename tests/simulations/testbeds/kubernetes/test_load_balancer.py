@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.management import until
 from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
+from weaveipam.routing.services.responder import read_responding
 
 DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
 ADDRESSES = ("192.0.2.200", "2001:db8::200")
@@ -37,6 +39,12 @@ GROUP = {
             "v6pools": [{"subnet": "2001:db8::/64", "pool": "2001:db8::200/120"}],
         }
     },
+}
+POOL = {
+    "apiVersion": "weaveipam.io/v1",
+    "kind": "WeavePool",
+    "metadata": {"name": "lan"},
+    "spec": {"ranges": [*ADDRESSES], "services": "layer2"},
 }
 KUBELET_PORT = 10250
 LONG_S = 300.0
@@ -107,12 +115,17 @@ def reach_all(namespace: Path, address: str, pods: set[str]) -> None:
     until(has_all, SLOW_S)
 
 
-def holders(nodes: list[Node], address: str) -> list[Node]:
-    """The nodes that have an address."""
-    return [node for node in nodes if node.run(["ip", "address", "show", "to", address]).stdout]
+def holders(cluster: Cluster, nodes: list[Node], address: str) -> list[Node]:
+    """The nodes that have an address, or respond for it."""
+    return [
+        node
+        for node in nodes
+        if ip_address(address) in in_network(cluster.network.node(node.number), read_responding)
+        or node.run(["ip", "address", "show", "to", address]).stdout
+    ]
 
 
-def serve(cluster: Cluster) -> dict[str, str]:
+def serve(cluster: Cluster, source: dict[str, Any]) -> dict[str, str]:
     """Adds IPv6 to the pods' pool, and starts two pods behind a Service. Returns the node of each pod."""
     kubectl(cluster, "apply", "-f", str(DEPLOY / "services" / "definitions.yaml"))
     kubectl(cluster, "apply", "-k", str(DEPLOY / "services"))
@@ -120,7 +133,7 @@ def serve(cluster: Cluster) -> dict[str, str]:
     change(cluster, "weavepool/pods", ranges=["10.32.0.0/13", "fd00:32::/64"])
     until(lambda: all("fd00:32::" in str(observe.ask(node, "/v1/ring")) for node in cluster.nodes), SLOW_S)
     kubectl(cluster, "wait", "--for=condition=Established", "crd/servicegroups.purelb.io")
-    workload.apply(cluster, [GROUP])
+    workload.apply(cluster, [source])
     workload.start(cluster, 2)
     kubectl(cluster, "rollout", "status", f"deployment/{workload.NAME}", "--timeout=3m")
     change(cluster, f"service/{workload.NAME}", type="LoadBalancer", ipFamilyPolicy="RequireDualStack")
@@ -128,14 +141,17 @@ def serve(cluster: Cluster) -> dict[str, str]:
 
 
 def check_reach(cluster: Cluster, pods: set[str]) -> None:
-    """A client outside reaches all pods, and no other port. Each node reaches them at the cluster IPs."""
+    """A client outside reaches all pods, and no other port. Nodes and pods reach them too."""
     for address in ADDRESSES:
         reach_all(cluster.network.control, address, pods)
         with pytest.raises(TimeoutError):
             in_network(cluster.network.control, partial(socket.create_connection, (address, KUBELET_PORT), 1))
-    for address in service(cluster)["spec"]["clusterIPs"]:
+    for address in (*ADDRESSES, *service(cluster)["spec"]["clusterIPs"]):
         for node in cluster.nodes:
             reach_all(cluster.network.node(node.number), address, pods)
+        url = f"http://{f'[{address}]' if ':' in address else address}:{workload.SERVICE_PORT}"
+        for pod in pods:
+            assert kubectl(cluster, "exec", pod, "--", "wget", "-qO-", url).strip() in pods
 
 
 def check_host_port(cluster: Cluster, pods: set[str]) -> None:
@@ -180,7 +196,7 @@ def check_open_connections(cluster: Cluster) -> None:
     """Open connections survive the replacement of their node's weaveipam pod, and a move of their address."""
 
     def names() -> list[str]:
-        return [node.name for node in holders(cluster.nodes, ADDRESSES[0])]
+        return [node.name for node in holders(cluster, cluster.nodes, ADDRESSES[0])]
 
     (name,) = until(lambda: len(found := names()) == 1 and found)
     its_pod = ["--namespace=kube-system", "--selector=app.kubernetes.io/name=weaveipam"]
@@ -199,13 +215,14 @@ def check_open_connections(cluster: Cluster) -> None:
     kubectl(cluster, "label", "node", name, f"{EXCLUDED}-")
 
 
-def test_a_client_outside_reaches_the_pods(cluster: Cluster) -> None:
+@pytest.mark.parametrize("source", [POOL, GROUP], ids=["layer2", "local"])
+def test_a_client_outside_reaches_the_pods(cluster: Cluster, source: dict[str, Any]) -> None:
     """
     An external client reaches the pods of a Service, also with the policy `Local`.
 
     It still does after the announcing node loses power while the API server is down.
     """
-    pods, outside = serve(cluster), cluster.network.control
+    pods, outside = serve(cluster, source), cluster.network.control
     check_reach(cluster, set(pods))
     check_host_port(cluster, set(pods))
     check_findings(cluster)
@@ -215,19 +232,19 @@ def test_a_client_outside_reaches_the_pods(cluster: Cluster) -> None:
 
     def is_local(address: str) -> bool:
         answering = {pods.get(fetch(outside, address)) for _ in range(10)}
-        return answering == {node.name for node in holders(cluster.nodes, address)}
+        return answering == {node.name for node in holders(cluster, cluster.nodes, address)}
 
     for address in ADDRESSES:
         until(partial(is_local, address))
 
-    (lost,) = until(lambda: len(found := holders(cluster.nodes, ADDRESSES[0])) == 1 and found)
+    (lost,) = until(lambda: len(found := holders(cluster, cluster.nodes, ADDRESSES[0])) == 1 and found)
     others = [node for node in cluster.nodes if node.number != lost.number]
     cluster.control.stop_api_server()
     lost.halt()
 
     for address in ADDRESSES:
         reach_all(outside, address, {pod for pod, node in pods.items() if node != lost.name})
-    until(lambda: all(len(holders(others, address)) == 1 for address in ADDRESSES))
+    until(lambda: all(len(holders(cluster, others, address)) == 1 for address in ADDRESSES))
 
 
 def serve_echo(cluster: Cluster, addresses: list[str]) -> None:
@@ -245,7 +262,7 @@ def serve_echo(cluster: Cluster, addresses: list[str]) -> None:
     pod = {"metadata": {"labels": labels}, "spec": {"containers": [container], "affinity": affinity}}
     balancer = {"type": "LoadBalancer", "selector": labels, "ports": [{"port": ECHO_PORT}]}
     objects: list[tuple[str, str, str, object]] = [
-        ("weaveipam.io/v1", "WeavePool", "lan", {"ranges": addresses, "services": "local"}),
+        ("weaveipam.io/v1", "WeavePool", "lan", {"ranges": addresses, "services": "layer2"}),
         ("apps/v1", "Deployment", "echo", {"selector": {"matchLabels": labels}, "template": pod}),
         *(("v1", "Service", f"echo-{number}", balancer) for number in range(len(addresses))),
     ]
@@ -272,7 +289,7 @@ def test_connections_survive_a_scale_up_and_a_new_node(cluster: Cluster) -> None
         return None
 
     def announcers() -> list[list[str]]:
-        return [[node.name for node in holders(cluster.nodes, address)] for address in addresses]
+        return [[node.name for node in holders(cluster, cluster.nodes, address)] for address in addresses]
 
     def grow() -> float:
         change(cluster, "deployment/echo", replicas=4)

@@ -33,6 +33,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import cpu_s
 from simulations.testbeds.hosts.segments import UPLINK
+from weaveipam.kube.service_status import SERVICES as SERVICE_KIND
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.packets import ARP
 
@@ -50,7 +51,9 @@ BRIEF_OUTAGE_S = 2.5
 ARP_PER_S_MAX, CPU_PERCENT_MAX = 5, 1
 """The limits for an idle node: ARP packets per second, and CPU usage in percent of one core."""
 WEAVEIPAM_IPS, KEEPALIVED_IPS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
-"""The IPv4 and IPv6 addresses that weaveipam announces, and those that keepalived announces."""
+"""The IPv4 and IPv6 addresses that weaveipam announces in `layer2` mode, and those of keepalived."""
+LOCAL_IPS = "172.30.0.201", "fd30::201"
+"""The addresses that weaveipam announces in `local` mode, only during the power failures."""
 ACTIVE_NODE, STANDBY_NODE = "node-1", "node-2"
 """The node that initially announces the addresses and then fails, and a second node that stays up."""
 _ETH_P_ALL = 3
@@ -83,8 +86,8 @@ DISRUPTIONS_DESCRIPTION = (
 )
 IDLE_DESCRIPTION = (
     f"Averages per node over {IDLE_S:g} s. Each Service has one address, and endpoints on all nodes. The"
-    " packet count includes gossip, pings, and the multicast listener reports that Linux sends when IPv6"
-    " addresses are renewed. The CPU time covers the daemon, `weaveipam routes` and their child processes."
+    " packet count includes gossip and pings. The CPU time covers the daemon, `weaveipam routes` and their"
+    " child processes."
 )
 
 
@@ -94,8 +97,8 @@ class _Testbed(NamedTuple):
     cluster: AnnouncingCluster
     keepalived: Mapping[str, Keepalived]
 
-    def settle(self) -> None:
-        """Moves all addresses back to the first node, which has the Service's endpoint."""
+    def settle(self, *more: str) -> None:
+        """Moves the usual addresses, and `more`, back to the first node, which has the Service's endpoint."""
         cluster = self.cluster
 
         def is_settled() -> bool:
@@ -103,7 +106,7 @@ class _Testbed(NamedTuple):
                 cluster.ip("client", "neighbour", "flush", "to", address)
             return all(
                 cluster.holders(text) == [cluster.reach(text)] == [ACTIVE_NODE]
-                for text in WEAVEIPAM_IPS + KEEPALIVED_IPS
+                for text in WEAVEIPAM_IPS + KEEPALIVED_IPS + more
             )
 
         if is_settled():
@@ -132,7 +135,7 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
             failovers.append(_measure_power_cuts(bench, testbed))
             if count == counts[-1]:
                 other_tables = [_measure_disruptions(bench, testbed), _measure_idle(bench, testbed)]
-    weaveipam_s, keepalived_s, fast = map(list, zip(*failovers, strict=True))
+    weaveipam_s, local_s, keepalived_s, fast = map(list, zip(*failovers, strict=True))
     rows = [
         Row(
             text="weaveipam, mean",
@@ -140,6 +143,7 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
             values=weaveipam_s,
             bar=[wait_s + EXTRA_DELAY_S_MAX for wait_s in keepalived_s],
         ),
+        Row(text="in `local` mode, mean", unit="s", values=local_s),
         Row(text="keepalived, mean", unit="s", values=keepalived_s),
         Row(text="with `fast_failover`, slowest", unit="s", values=fast, bar=FAST_FAILOVER_S_MAX),
     ]
@@ -154,8 +158,8 @@ def _testbed(folder: Path, count: int) -> Iterator[_Testbed]:
         server = stack.enter_context(ApiServer(folder))
         cluster = stack.enter_context(AnnouncingCluster(folder, server.kubeconfig, count, "lan"))
         cluster.allow(RBAC_MANIFEST)
-        cluster.add_service("web", [Announced(address, "local") for address in WEAVEIPAM_IPS], [ACTIVE_NODE])
-        cluster.proxy(WEAVEIPAM_IPS + KEEPALIVED_IPS)
+        cluster.add_service("web", [Announced(address, "layer2") for address in WEAVEIPAM_IPS], [ACTIVE_NODE])
+        cluster.proxy(WEAVEIPAM_IPS + LOCAL_IPS + KEEPALIVED_IPS)
         keepalived = {}
         for name, daemon in cluster.daemons.items():
             keepalived[name] = stack.enter_context(
@@ -166,48 +170,53 @@ def _testbed(folder: Path, count: int) -> Iterator[_Testbed]:
         yield _Testbed(cluster, keepalived)
 
 
-def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, float]:
+def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, float, float]:
     """
     Powers off the announcing node repeatedly, and returns the failover times in seconds.
 
     Returns:
-        The mean for weaveipam, the mean for keepalived, and the maximum for weaveipam with `fast_failover`.
+        The means for `layer2`, `local` and keepalived, and the maximum for `layer2` with `fast_failover`.
     """
-    weaveipam_s, keepalived_s = zip(
+    testbed.cluster.add_service(
+        "local", [Announced(address, "local") for address in LOCAL_IPS], [ACTIVE_NODE]
+    )
+    weaveipam_s, local_s, keepalived_s = zip(
         *(_measure_power_cut(testbed) for _ in range(bench.scaled(ROUNDS))), strict=True
     )
     daemon = testbed.cluster.daemons[STANDBY_NODE]
     daemon.ask(
         "POST",
         "/v1/pools?wait=60",
-        {"name": "fast", "ranges": WEAVEIPAM_IPS, "services": "local", "fast_failover": True},
+        {"name": "fast", "ranges": WEAVEIPAM_IPS, "services": "layer2", "fast_failover": True},
     )
     fast = [_measure_power_cut(testbed)[0] for _ in range(bench.scaled(FAST_ROUNDS))]
     daemon.ask("DELETE", "/v1/pools/fast?wait=60")
-    return mean(weaveipam_s), mean(keepalived_s), max(fast)
+    testbed.cluster.administer(lambda client: client.delete(SERVICE_KIND, "local", "default"))
+    return mean(weaveipam_s), mean(local_s), mean(keepalived_s), max(fast)
 
 
-def _measure_power_cut(testbed: _Testbed) -> tuple[float, float]:
-    """Powers off the announcing node once, and returns the failover times of weaveipam and keepalived."""
+def _measure_power_cut(testbed: _Testbed) -> list[float]:
+    """Powers off the announcing node once, and returns the times of `layer2`, `local` and keepalived."""
     cluster = testbed.cluster
 
     def reached_at(address: str) -> float:
         cluster.wait(partial(cluster.reach, address), f"the client reaches {address}")
         return time.monotonic()
 
-    testbed.settle()
+    testbed.settle(*LOCAL_IPS)
     # The random delay varies the point in the probe cycle at which the failure happens.
     time.sleep(SETTLE_S + random.random())
-    testbed.settle()
+    testbed.settle(*LOCAL_IPS)
     began = time.monotonic()
     cluster.kill(ACTIVE_NODE)
     testbed.keepalived[ACTIVE_NODE].close()
-    with ThreadPoolExecutor(len(WEAVEIPAM_IPS + KEEPALIVED_IPS)) as pool:
-        seconds = [at - began for at in pool.map(reached_at, WEAVEIPAM_IPS + KEEPALIVED_IPS)]
+    pairs = WEAVEIPAM_IPS, LOCAL_IPS, KEEPALIVED_IPS
+    with ThreadPoolExecutor(sum(map(len, pairs))) as pool:
+        times = [pool.map(reached_at, pair) for pair in pairs]
     cluster.lab.heal(ACTIVE_NODE)
     testbed.keepalived[ACTIVE_NODE].start()
     cluster.start(ACTIVE_NODE)
-    return max(seconds[: len(WEAVEIPAM_IPS)]), max(seconds[len(WEAVEIPAM_IPS) :])
+    return [max(pair) - began for pair in times]
 
 
 def _freeze(testbed: _Testbed, down_s: float) -> None:
@@ -304,7 +313,7 @@ def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
     for existing, count in zip([1, *counts], counts, strict=False):
         bench.progress(f"{count} Services")
         for number in range(existing, count):
-            cluster.add_service(f"web-{number}", [Announced(f"fd30::1:{number}", "local")], cluster.daemons)
+            cluster.add_service(f"web-{number}", [Announced(f"fd30::1:{number}", "layer2")], cluster.daemons)
         time.sleep(ANNOUNCE_S * min(1.0, bench.share))
         rates.append(_measure_rates(cluster, IDLE_S * min(1.0, bench.share)))
     arp, packets, size, core = map(list, zip(*rates, strict=True))

@@ -136,6 +136,7 @@ absolute times between tables from different machines.
             ),
             rows={
                 **_rows("Failover", "weaveipam, mean", "keepalived, mean"),
+                ("Failover", "in `local` mode, mean"): "weaveipam in `local` mode, mean",
                 ("Failover", "with `fast_failover`, slowest"): "weaveipam with `fast_failover`, maximum",
             },
         ),

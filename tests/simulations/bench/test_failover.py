@@ -24,7 +24,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 def test_the_last_node_takes_over(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The table has a failover time for both settings and for keepalived, even with one node left."""
+    """The table has a failover time for each setting and for keepalived, even with one node left."""
     if why := why_unavailable():
         pytest.skip(why)
     monkeypatch.chdir(Path(__file__).parents[3])
@@ -32,7 +32,7 @@ def test_the_last_node_takes_over(
         Bench(tmp_path_factory.mktemp("bench"), lambda _: None, share=0.1), (2,)
     )
 
-    assert 3 == len(table.rows)
+    assert 4 == len(table.rows)
     assert all(row.values[0] for row in table.rows)
     assert all(row.values[0] is not None for row in works.rows)
     assert all(all(row.values) for row in idle.rows)

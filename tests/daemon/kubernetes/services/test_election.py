@@ -434,6 +434,7 @@ def test_a_route_shows_the_segment(entry: Announced, routes: list[str], expected
 def test_an_unknown_segment_may_be_any_vlan() -> None:
     """Without a route, a `layer2` address is also announced on the allowed interfaces with no address."""
     hosts = with_vlan("a")
+    hosts["a"] = hosts["a"]._replace(links=(*hosts["a"].links, Link("cilium_vxlan", hardware="mac")))
 
     assert ("vlan",) == choice(service("a", PUBLIC), hosts=hosts).other_devices
     assert not choice(service("a", PUBLIC), hosts=hosts, announcer_interfaces=["eth0"]).other_devices
@@ -449,3 +450,11 @@ def test_the_uplink_is_probed_for_a_vlan_without_addresses() -> None:
     hosts["a"] = hosts["a"]._replace(probe_results=ProbeResults(silent=(ip_address("10.0.0.2"),)))
 
     assert "a" == choice(web, hosts=hosts).node
+
+
+def test_an_isolated_node_takes_no_address_on_its_vlan() -> None:
+    """A node that hears nobody on its uplink does not assume that its VLAN works."""
+    hosts = with_vlan("ab", "192.0.2.0/24")
+    hosts["a"] = hosts["a"]._replace(probe_results=ProbeResults(isolated=("eth0",)))
+
+    assert "NoNode" == choice(service("b", PUBLIC), hosts=hosts, live="a").reason

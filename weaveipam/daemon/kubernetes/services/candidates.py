@@ -31,6 +31,10 @@ EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label that excludes a node from announcing any address."""
 OTHER_DEVICES_MAX = 16
 """The most additional interfaces on which a node announces an address whose segment is unknown."""
+_INTERNAL_DEVICES = re.compile(
+    r"antrea|azv|br-[0-9a-f]{12}|br-int|cilium|cni|docker|eni|flannel|genev|kube-|ovn|tap|virbr|vxlan|weave"
+)
+"""Matches the start of the names of pod networks' and hypervisors' devices, which lead to no client."""
 _SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
@@ -234,6 +238,7 @@ class Candidates:
             link.name
             for link in self._profiles[name].links
             if link.hardware and link.state != "down" and _allows(entry, link)
+            if not _INTERNAL_DEVICES.match(link.name)
             if link.name != segment.devices[name] and all(own.version != version for own in link.addresses)
         ]
         return tuple(names[:OTHER_DEVICES_MAX])

@@ -454,7 +454,9 @@ class NodeElection:
     ) -> NodeChoice:
         """Completes the choice for a local address, using the probe results of the elected `node`."""
         address, presence, is_me = _parse_address(choice.address), self.presence, node == self._me
-        is_isolated = is_me and choice.device in presence.own.probe_results.isolated
+        stand_in = self._layouts[node].stand_ins.get(choice.device or "")
+        probed = {choice.device, stand_in and stand_in.name}
+        is_isolated = is_me and not probed.isdisjoint(presence.own.probe_results.isolated)
         if is_isolated and address not in presence.own.held:
             why = (
                 f"no neighbour responds to {node} on {choice.device}, so that node announces no new "

@@ -136,6 +136,8 @@ class NodeProfile(NamedTuple):
     """Whether the node is known to have a healthy kube-proxy."""
     unproxied: tuple[int, ...] = ()
     """The IP versions in which a failed kube-proxy has left no rules. Not published."""
+    bond_ports: tuple[str, ...] = ()
+    """The MAC addresses of bond ports that no link has. A `balance-alb` bond responds to ARP with them."""
 
 
 def _flatten(profile: NodeProfile) -> dict[str, Any]:
@@ -187,6 +189,7 @@ def profile_from_document(document: Any) -> NodeProfile:
             terms=_parse_terms(values["terms"]),
             is_cordoned=_require_type(bool, values["is_cordoned"]),
             has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
+            bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
             unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),
             probe_results=ProbeResults(
                 has_lost_gateway=_require_type(bool, values["has_lost_gateway"]),

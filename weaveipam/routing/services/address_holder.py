@@ -53,9 +53,7 @@ SETTLING_S = 3.0
 """
 Seconds for which an address must have no announcing node before a warning is logged.
 
-Short gaps are normal while daemons start or fail over. In addition, if the previous node has a bonded
-interface, it can respond with the MAC address of one of the bond's ports, and briefly look like an unknown
-host.
+Short gaps are normal while daemons start or fail over.
 """
 _TAKEN_BY_KUBELET = (
     "the kubelet has mistaken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
@@ -131,6 +129,7 @@ class AddressHolder:
             self._config.remote_needs_endpoints,
             is_holding=bool(local),
             held=local,
+            bond_ports=self.interfaces.bond_ports,
         )
 
     @property

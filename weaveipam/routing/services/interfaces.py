@@ -36,7 +36,7 @@ _POD_INTERFACE_PREFIXES = (POD_DEVICES, "cali", "lxc")
 """The name prefixes of pod interfaces: ours, Calico's and Cilium's."""
 _IFINFO = struct.Struct("=2xHiI4x")
 """The hardware type, index and flags in an `ifinfomsg`."""
-_RUNNING, _CARRIER, _NO_ARP, _UP = 0x40, 0x10000, 0x80, 0x1
+_RUNNING, _CARRIER, _NO_ARP, _UP, _BOND_PORT = 0x40, 0x10000, 0x80, 0x1, 0x800
 """`IFF_*` flags. The kernel clears `_RUNNING` up to a second later than `_CARRIER`."""
 _HARDWARE, _NAME, _MASTER = 1, 3, 10
 """`IFLA_*` attribute numbers."""
@@ -60,6 +60,8 @@ class Interfaces:
         """
         self.hardware: set[str] = set()
         """The MAC addresses of all devices, because a bond can send with those of its ports."""
+        self.bond_ports: tuple[str, ...] = ()
+        """See `NodeProfile.bond_ports`."""
         self._routes: dict[tuple[int, Prefix], float] = {}
         """The device index and subnet of each on-link route, with the time from which it counts as gone."""
         self.gateways: tuple[Address, ...] = ()
@@ -123,7 +125,7 @@ class Interfaces:
         addresses: dict[int, list[Interface]] = {}
         for assigned in own:
             addresses.setdefault(assigned.device, []).append(assigned.interface)
-        indices, links, macs = {}, {}, set()
+        indices, links, macs, ports = {}, {}, set(), set()
         for entry in self._netlink.read(Request(RTM_GETLINK, {})):
             kind, index, flags = _IFINFO.unpack_from(entry)
             values = attributes(entry, _IFINFO.size)
@@ -131,12 +133,15 @@ class Interfaces:
             indices[name] = index
             hardware = values[_HARDWARE].hex(":") if kind == ETHERNET and not flags & _NO_ARP else ""
             macs.add(hardware)
+            if hardware and flags & _BOND_PORT:
+                ports.add(hardware)
             link = Link(name, tuple(addresses.get(index, ())), hardware, is_default=index == self._default)
             is_port_or_pod = _MASTER in values or name.startswith(_POD_INTERFACE_PREFIXES)
             is_ours = name in {TUNNEL_DEVICE, IPVS_DEVICE, SKIPPED_DEVICE, self._config.service_device}
             if not is_ours and (link.networks or (not is_port_or_pod and (hardware or link.addresses))):
                 links[index] = self._with_state(self._with_routes(link, index), index, flags, now)
         self.indices, self.links, self.hardware = indices, links, macs - {""}
+        self.bond_ports = tuple(sorted(ports.difference(link.hardware for link in links.values())))
         self._recovered_at = {
             index: at for index, at in self._recovered_at.items() if index in links and now < at
         }

@@ -458,3 +458,15 @@ def test_an_isolated_node_takes_no_address_on_its_vlan() -> None:
     hosts["a"] = hosts["a"]._replace(probe_results=ProbeResults(isolated=("eth0",)))
 
     assert "NoNode" == choice(service("b", PUBLIC), hosts=hosts, live="a").reason
+
+
+def test_a_bond_port_belongs_to_its_node() -> None:
+    """A node whose bond responds with a port's MAC address is not mistaken for another host."""
+    hosts = HOSTS | {
+        "a": HOSTS["a"]._replace(conflicts={ip_address(LOCAL.address): "port"}),
+        "b": HOSTS["b"]._replace(bond_ports=("port",)),
+    }
+
+    found = choice(service("a"), hosts=hosts)
+
+    assert (True, "b") == (found.here, found.second)

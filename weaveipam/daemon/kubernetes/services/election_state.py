@@ -235,8 +235,8 @@ class ElectionState:
         if now < self._started_at + FIRST_REPORT_TIMEOUT_S:
             return None
         # Keep the links, because other nodes use them to recognize this node when it responds for an address.
-        published = decode_profile(self._members.published or b"")
-        last = report or NodeProfile(published.links if published else ())
+        published = decode_profile(self._members.published or b"") or NodeProfile()
+        last = report or NodeProfile(published.links, bond_ports=published.bond_ports)
         return last._replace(is_running=False, is_ready=inputs.is_ready)
 
     def _is_deaf(self, report: NodeProfile) -> bool:

@@ -135,15 +135,15 @@ def has_any(link: Link, addresses: Collection[Address]) -> bool:
 
 def names_by_hardware(profiles: Mapping[str, NodeProfile]) -> dict[str, str]:
     """Returns the name of the node that has each MAC address."""
-    return {link.hardware: name for name, node in profiles.items() for link in node.links if link.hardware}
+    names = {link.hardware: name for name, node in profiles.items() for link in node.links if link.hardware}
+    return names | {hardware: name for name, node in profiles.items() for hardware in node.bond_ports}
 
 
 def with_relevant_conflicts(node: NodeProfile, names: Mapping[str, str]) -> NodeProfile:
     """
     Returns a node's profile without conflicts between an address that it holds and a host that is not a node.
 
-    Such a conflict would end the announcement. It may also be spurious, because a node's bond can respond
-    with the MAC address of one of its ports. `names` is the result of `names_by_hardware`.
+    Such a conflict would end the announcement. `names` is the result of `names_by_hardware`.
     """
     if not node.conflicts:
         return node

@@ -348,9 +348,10 @@ class NodeElection:
 
         This node's own failure for the address is ignored, so declining it does not alter the result.
         """
-        if choice.owner or choice.reason == "NoEndpoints":
-            return False
         address, rule = _parse_address(choice.address), self._rule_of(choice, services)
+        is_taken = choice.owner or address in self._roles or choice.chosen in self._unknown.nodes
+        if is_taken or not any(service.endpoints for service in services):
+            return False
         failed = self._failures.get(address, {}).keys() - {self._me}
         if choice.mode == "remote":
             nodes = self._candidates.remote(rule).nodes

@@ -551,7 +551,7 @@ def test_shared_definitions_can_be_left_out() -> None:
         (f"{POOL}.ranges={{10.39.255.255-10.40.0.9}}", 'of the pool lan overlaps "10.32.0.0/13"'),
         (f"{POOL}.addresses={{192.0.2.8}}", "services.pools.0.addresses is unknown"),
         (f"{POOL}.fastFailover=yes", "of the type boolean"),
-        (f"{POOL}.services=bgp", "one of local, remote, auto, none"),
+        (f"{POOL}.services=bgp", "one of layer2, local, remote, auto, none"),
         (f"{POOL}.services=auto", "has no addresses"),
         (f"{POOL}.name=pods", "two pools have the name pods"),
         (f"{POOL}.ranges={{192.0.2.8}}", "needs services.enabled"),

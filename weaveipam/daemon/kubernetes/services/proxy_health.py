@@ -43,8 +43,8 @@ _SYMPTOMS: Mapping[Response, str] = {
 _DETAIL = (
     "kube-proxy on {node} {symptom}, so that node does not follow changes to Services. Nodes with a healthy "
     "kube-proxy take over each Service address whose rules are missing or outdated. See the log of "
-    "kube-proxy, and restart it. If you have removed kube-proxy or moved its health port, see "
-    "docs/services/failover.md#when-kube-proxy-fails"
+    "kube-proxy, and restart it. If you have removed kube-proxy or moved its health port, delete the file "
+    "kube-proxy in the daemon's data directory, and restart the weaveipam pod"
 )
 
 

@@ -168,12 +168,13 @@ docs: $(DOCS)/installed ## build the manual as a website in build/docs/site, and
 	  --doctree-dir $(DOCS)/doctrees $(ARGS) . $(DOCS)/site
 	echo "Open file://$(CURDIR)/$(DOCS)/site/index.html"
 
-generate: $(VENV)/installed ## regenerate openapi.json and the generated files in deploy/ and docs/
+generate: $(VENV)/installed ## regenerate openapi.json, the kubectl plugin and the generated files in deploy/ and docs/
 	@$(BIN)/python tools/pool_settings.py
 	$(BIN)/python -m tools.cli_reference
 	$(BIN)/python -m tools.findings_reference
 	$(BIN)/python -m tools.release.version
 	$(BIN)/python tools/chart_manifests.py
+	$(BIN)/python -m tools.kubectl_script
 	exec $(BIN)/python -m tools.openapi
 
 lock: ## regenerate requirements/ from pyproject.toml; ARGS=--upgrade updates the pinned versions

@@ -15,7 +15,8 @@ import pytest
 
 from support.management import Kubectl
 from weaveipam.cli import kubectl_plugin
-from weaveipam.cli.kubectl_plugin import (
+from weaveipam.cli.program import COMMANDS, program
+from weaveipam.kubectl.invocation import (
     COMMANDS_WITH_OPTION,
     KUBECTL_OPTIONS,
     KUBECTL_SWITCHES,
@@ -24,7 +25,6 @@ from weaveipam.cli.kubectl_plugin import (
     PluginError,
     parse,
 )
-from weaveipam.cli.program import COMMANDS, program
 
 KUBECTL = """#!/bin/sh
 case "$*" in

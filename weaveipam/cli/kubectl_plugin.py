@@ -1,13 +1,16 @@
 #!/usr/bin/env python3
-"""
-The kubectl plugin `kubectl weaveipam`, which runs commands in a daemon pod through the user's kubectl.
-
-Releases ship this file as a standalone script for workstations. It must therefore import only the standard
-library, and run on Python 3.9, which macOS provides.
-"""
+"""The kubectl plugin `kubectl weaveipam`. Do not edit: `make generate` builds it from weaveipam/kubectl/."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextlib import suppress
+from dataclasses import dataclass
+from dataclasses import field
+from pathlib import Path
+from typing import IO
+from typing import NamedTuple
 import json
 import os
 import re
@@ -17,37 +20,10 @@ import sys
 import tempfile
 import time
 import webbrowser
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import IO, NamedTuple
 
-HELP = """\
-Usage: kubectl weaveipam [OPTIONS] COMMAND [ARGS]...
 
-  Run a weaveipam command in a ready daemon pod, with your standard input and its exit status.
+# weaveipam.kubectl.invocation
 
-Options:
-  --node NAME           Use the daemon on this node. Put it before COMMAND, because some
-                        commands have their own --node.
-  --context NAME        The kubeconfig context.
-  --kubeconfig FILE     The kubeconfig file.
-  -n, --namespace NAME  The namespace of the daemons. Default: kube-system. Put it before
-                        COMMAND too.
-
-The other global options of kubectl also work, such as --as and --request-timeout.
-To list them: kubectl options
-
-These commands use your workstation:
-  ui [--port N]          Open the web UI in your browser.
-  backup [FILE]          Write a backup to FILE.
-  backup restore FILE    Restore the backup in FILE.
-  support-bundle [FILE]  Write a support bundle to FILE.
-
-All other file names refer to the pod. To pass a local file, use: - < FILE
-To list all commands: kubectl weaveipam help
-"""
 EXIT_FAILED, EXIT_USAGE, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 130
 KUBECTL_OPTIONS = frozenset(
     {"--kubeconfig", "--kuberc", "--context", "--cluster", "--user", "--namespace", "--cache-dir"}
@@ -77,8 +53,6 @@ OPTIONS_WITH_VALUE = frozenset(
     | {"--node", "--timeout", "--config", "--port", "--key", "--max-size"}
 )
 """Options of weaveipam whose value could be mistaken for a command, a local file or another option."""
-PROBE_TIMEOUT_S, PROBES_MAX = 5.0, 3
-"""The timeout in seconds for checking that a pod responds, and the maximum number of pods to check."""
 PROGRAM = ("env", "TMPDIR=/var/lib/weaveipam", "weaveipam")
 """
 The command that runs weaveipam in the pod.
@@ -86,14 +60,6 @@ The command that runs weaveipam in the pod.
 It sets TMPDIR because the root file system is read-only, and `check --all` needs temporary files in large
 clusters.
 """
-
-_POD_TEMPLATE = (
-    "{range .items[*]}{.spec.nodeName},{.metadata.name},{.metadata.deletionTimestamp},"
-    '{.status.conditions[?(@.type=="Ready")].status},'
-    '{.status.containerStatuses[?(@.name=="weaveipam")].state.running.startedAt}{"\\n"}{end}'
-)
-_UI_SCRIPT = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
-"""A shell script that runs the web UI until standard input closes, as `kubectl exec` forwards no signals."""
 
 
 class PluginError(Exception):
@@ -145,14 +111,6 @@ class Invocation:
         return [*PROGRAM, *self.arguments[:at], "-", *self.arguments[at + 1 :]]
 
 
-class Pod(NamedTuple):
-    """A daemon pod whose container is running."""
-
-    node: str
-    name: str
-    is_ready: bool
-
-
 def parse(arguments: list[str]) -> Invocation:
     """
     Separates the plugin's and kubectl's options from the arguments for weaveipam.
@@ -195,57 +153,7 @@ def _split_option(argument: str) -> tuple[str, str | None]:
     return name, value if equals else None
 
 
-def choose_pod(invocation: Invocation) -> Pod:
-    """
-    Returns the pod on the node in `--node`, or else the first ready pod that responds.
-
-    If no pod is ready, any running pod is used. The last candidate is returned without being probed.
-
-    Raises:
-        PluginError: the pods cannot be listed, or none is running.
-    """
-    pods = _running_pods(invocation)
-    if not pods:
-        where = f" on node {invocation.node}" if invocation.node else ""
-        raise PluginError(
-            f"no weaveipam daemon is running{where} in namespace {invocation.namespace}. To list the pods: "
-            f"kubectl -n {invocation.namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
-            EXIT_UNREACHABLE,
-        )
-    ready = [pod for pod in pods if pod.is_ready]
-    *probed, last = (ready or pods)[: PROBES_MAX + 1]
-    # Kubernetes shows a pod as ready for up to a minute after its node has lost power.
-    chosen = next((pod for pod in probed if _responds(invocation, pod)), last)
-    if not ready and not invocation.node:
-        _note(f"no daemon pod is ready, so this runs on {chosen.node}")
-    return chosen
-
-
-def _running_pods(invocation: Invocation) -> list[Pod]:
-    """Returns the running daemon pods, sorted by node so that consecutive commands reach the same daemon."""
-    command = invocation.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
-    if invocation.node:
-        command.append(f"--field-selector=spec.nodeName={invocation.node}")
-    result = _capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
-    if result.returncode != 0:
-        raise PluginError("kubectl cannot list the daemon pods", EXIT_UNREACHABLE)
-    rows = [line.split(",") for line in result.stdout.decode().splitlines()]
-    return sorted(
-        Pod(node, name, ready == "True" and not deleted)
-        for node, name, deleted, ready, started in rows
-        if started
-    )
-
-
-def _responds(invocation: Invocation, pod: Pod) -> bool:
-    with suppress(subprocess.TimeoutExpired):
-        if _capture(invocation.in_pod(pod.name, "true"), PROBE_TIMEOUT_S, subprocess.DEVNULL).returncode == 0:
-            return True
-    _note(f"cannot run commands on {pod.node}; trying the next node")
-    return False
-
-
-def _capture(
+def capture(
     command: list[str], timeout_s: float | None = None, stderr: int | None = None
 ) -> subprocess.CompletedProcess[bytes]:
     """Runs kubectl and captures its output. Standard input is left unread for the user's command."""
@@ -259,39 +167,14 @@ def _capture(
     )
 
 
-def run(invocation: Invocation) -> int:
-    """
-    Runs the user's command in a daemon pod, and returns its exit status.
-
-    For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
-    OSError.
-    """
-    words, pod = invocation.words, choose_pod(invocation)
-    command = [*PROGRAM, *invocation.arguments]
-    if words == ["help"]:
-        command = [*PROGRAM, "--help"]
-    elif {"-h", "--help"} & {*invocation.arguments}:
-        pass
-    elif words == ["ui"]:
-        return _open_ui(invocation, pod)
-    elif words == ["support-bundle"]:
-        name = f"weaveipam-{pod.node}-{time.strftime('%Y-%m-%dT%H%M%SZ', time.gmtime())}.tar.gz"
-        return _download(invocation.in_pod(pod.name, *command, "-"), Path(name))
-    elif words[:-1] == ["backup", "restore"] and words[-1] != "-":
-        with Path(words[-1]).open("rb") as file:
-            os.dup2(file.fileno(), 0)
-        command = invocation.with_stream(-1)
-    elif _writes_file(words):
-        download = invocation.in_pod(pod.name, *invocation.with_stream(-1))
-        return _download(download, Path(words[-1]), is_backup=words[0] == "backup")
-    flags: tuple[str, ...] = ("--stdin",)
-    if os.isatty(0) and "-" not in command:
-        # A terminal would alter redirected output, and a pager needs the keyboard.
-        flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
-    return os.execvp("kubectl", invocation.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
+def note(text: str) -> None:
+    """Prints a message of the plugin to standard error."""
+    print(f"kubectl weaveipam: {text}", file=sys.stderr, flush=True)
 
 
-def _writes_file(words: list[str]) -> bool:
+# weaveipam.kubectl.downloads
+
+def writes_file(words: list[str]) -> bool:
     """Returns whether the positional arguments name a local file for a backup or a support bundle."""
     if words[:-1] == ["backup"] and words[-1] in {"create", "restore"}:
         return False
@@ -299,9 +182,9 @@ def _writes_file(words: list[str]) -> bool:
     return is_output and words[-1] not in {"-", ""}
 
 
-def _download(command: list[str], path: Path, *, is_backup: bool = False) -> int:
+def download(command: list[str], path: Path, *, is_backup: bool = False) -> int:
     """Replaces a local file with the output of a command, unless the command fails."""
-    result = _capture(command)
+    result = capture(command)
     if result.returncode != 0:
         return result.returncode
     if is_backup and _cluster_of(result.stdout) is None:
@@ -323,7 +206,7 @@ def _download(command: list[str], path: Path, *, is_backup: bool = False) -> int
             file.flush()
             os.fsync(file.fileno())
         draft.replace(path.resolve())
-    _note(f"wrote {path}")
+    note(f"wrote {path}")
     return 0
 
 
@@ -335,7 +218,83 @@ def _cluster_of(backup: bytes) -> str | None:
         return None
 
 
-def _open_ui(invocation: Invocation, pod: Pod) -> int:
+# weaveipam.kubectl.pods
+
+PROBE_TIMEOUT_S, PROBES_MAX = 5.0, 3
+"""The timeout in seconds for checking that a pod responds, and the maximum number of pods to check."""
+
+_POD_TEMPLATE = (
+    "{range .items[*]}{.spec.nodeName},{.metadata.name},{.metadata.deletionTimestamp},"
+    '{.status.conditions[?(@.type=="Ready")].status},'
+    '{.status.containerStatuses[?(@.name=="weaveipam")].state.running.startedAt}{"\\n"}{end}'
+)
+
+
+class Pod(NamedTuple):
+    """A daemon pod whose container is running."""
+
+    node: str
+    name: str
+    is_ready: bool
+
+
+def choose_pod(invocation: Invocation) -> Pod:
+    """
+    Returns the pod on the node in `--node`, or else the first ready pod that responds.
+
+    If no pod is ready, any running pod is used. The last candidate is returned without being probed.
+
+    Raises:
+        PluginError: the pods cannot be listed, or none is running.
+    """
+    pods = running_pods(invocation)
+    if not pods:
+        where = f" on node {invocation.node}" if invocation.node else ""
+        raise PluginError(
+            f"no weaveipam daemon is running{where} in namespace {invocation.namespace}. To list the pods: "
+            f"kubectl -n {invocation.namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
+            EXIT_UNREACHABLE,
+        )
+    ready = [pod for pod in pods if pod.is_ready]
+    *probed, last = (ready or pods)[: PROBES_MAX + 1]
+    # Kubernetes shows a pod as ready for up to a minute after its node has lost power.
+    chosen = next((pod for pod in probed if _responds(invocation, pod)), last)
+    if not ready and not invocation.node:
+        note(f"no daemon pod is ready, so this runs on {chosen.node}")
+    return chosen
+
+
+def running_pods(invocation: Invocation) -> list[Pod]:
+    """Returns the running daemon pods, sorted by node so that consecutive commands reach the same daemon."""
+    command = invocation.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
+    if invocation.node:
+        command.append(f"--field-selector=spec.nodeName={invocation.node}")
+    result = capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
+    if result.returncode != 0:
+        raise PluginError("kubectl cannot list the daemon pods", EXIT_UNREACHABLE)
+    rows = [line.split(",") for line in result.stdout.decode().splitlines()]
+    return sorted(
+        Pod(node, name, ready == "True" and not deleted)
+        for node, name, deleted, ready, started in rows
+        if started
+    )
+
+
+def _responds(invocation: Invocation, pod: Pod) -> bool:
+    with suppress(subprocess.TimeoutExpired):
+        if capture(invocation.in_pod(pod.name, "true"), PROBE_TIMEOUT_S, subprocess.DEVNULL).returncode == 0:
+            return True
+    note(f"cannot run commands on {pod.node}; trying the next node")
+    return False
+
+
+# weaveipam.kubectl.ui
+
+_UI_SCRIPT = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
+"""A shell script that runs the web UI until standard input closes, as `kubectl exec` forwards no signals."""
+
+
+def open_ui(invocation: Invocation, pod: Pod) -> int:
     """Runs `weaveipam ui` in the pod, and forwards a local port to it until the user interrupts."""
     options = re.fullmatch(r"ui(?: --port[ =](\d+))?", " ".join(invocation.arguments))
     if options is None:
@@ -351,7 +310,7 @@ def _open_ui(invocation: Invocation, pod: Pod) -> int:
                 raise PluginError(f"cannot forward a port to {pod.node}")
             url = f"http://{forwarded[0]}{ui_url[2]}"
             print(url, flush=True)
-            _note("this address works once. Press Ctrl-C to stop")
+            note("this address works once. Press Ctrl-C to stop")
             # Without a display, a text-mode browser would start and use up the single-use URL.
             if sys.platform == "darwin" or {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} & os.environ.keys():
                 webbrowser.open(url)
@@ -371,8 +330,65 @@ def _spawn(command: list[str]) -> Iterator[IO[str]]:
             process.terminate()
 
 
-def _note(text: str) -> None:
-    print(f"kubectl weaveipam: {text}", file=sys.stderr, flush=True)
+# weaveipam.kubectl.main
+
+HELP = """\
+Usage: kubectl weaveipam [OPTIONS] COMMAND [ARGS]...
+
+  Run a weaveipam command in a ready daemon pod, with your standard input and its exit status.
+
+Options:
+  --node NAME           Use the daemon on this node. Put it before COMMAND, because some
+                        commands have their own --node.
+  --context NAME        The kubeconfig context.
+  --kubeconfig FILE     The kubeconfig file.
+  -n, --namespace NAME  The namespace of the daemons. Default: kube-system. Put it before
+                        COMMAND too.
+
+The other global options of kubectl also work, such as --as and --request-timeout.
+To list them: kubectl options
+
+These commands use your workstation:
+  ui [--port N]          Open the web UI in your browser.
+  backup [FILE]          Write a backup to FILE.
+  backup restore FILE    Restore the backup in FILE.
+  support-bundle [FILE]  Write a support bundle to FILE.
+
+All other file names refer to the pod. To pass a local file, use: - < FILE
+To list all commands: kubectl weaveipam help
+"""
+
+
+def run(invocation: Invocation) -> int:
+    """
+    Runs the user's command in a daemon pod, and returns its exit status.
+
+    For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
+    OSError.
+    """
+    words, pod = invocation.words, choose_pod(invocation)
+    command = [*PROGRAM, *invocation.arguments]
+    if words == ["help"]:
+        command = [*PROGRAM, "--help"]
+    elif {"-h", "--help"} & {*invocation.arguments}:
+        pass
+    elif words == ["ui"]:
+        return open_ui(invocation, pod)
+    elif words == ["support-bundle"]:
+        name = f"weaveipam-{pod.node}-{time.strftime('%Y-%m-%dT%H%M%SZ', time.gmtime())}.tar.gz"
+        return download(invocation.in_pod(pod.name, *command, "-"), Path(name))
+    elif words[:-1] == ["backup", "restore"] and words[-1] != "-":
+        with Path(words[-1]).open("rb") as file:
+            os.dup2(file.fileno(), 0)
+        command = invocation.with_stream(-1)
+    elif writes_file(words):
+        to_stdout = invocation.in_pod(pod.name, *invocation.with_stream(-1))
+        return download(to_stdout, Path(words[-1]), is_backup=words[0] == "backup")
+    flags: tuple[str, ...] = ("--stdin",)
+    if os.isatty(0) and "-" not in command:
+        # A terminal would alter redirected output, and a pager needs the keyboard.
+        flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
+    return os.execvp("kubectl", invocation.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
 
 
 def main() -> int:
@@ -385,10 +401,10 @@ def main() -> int:
             return 0
         return run(invocation)
     except PluginError as error:
-        _note(str(error))
+        note(str(error))
         return error.status
     except OSError as error:
-        _note(f"{error.filename or 'kubectl'}: {error.strerror}")
+        note(f"{error.filename or 'kubectl'}: {error.strerror}")
         return EXIT_FAILED
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED

@@ -1,0 +1,103 @@
+"""The entry point of the plugin, which decides whether a command runs in a pod or on the workstation."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+from weaveipam.kubectl.downloads import download, writes_file
+from weaveipam.kubectl.invocation import (
+    EXIT_FAILED,
+    EXIT_INTERRUPTED,
+    PROGRAM,
+    Invocation,
+    PluginError,
+    note,
+    parse,
+)
+from weaveipam.kubectl.pods import choose_pod
+from weaveipam.kubectl.ui import open_ui
+
+HELP = """\
+Usage: kubectl weaveipam [OPTIONS] COMMAND [ARGS]...
+
+  Run a weaveipam command in a ready daemon pod, with your standard input and its exit status.
+
+Options:
+  --node NAME           Use the daemon on this node. Put it before COMMAND, because some
+                        commands have their own --node.
+  --context NAME        The kubeconfig context.
+  --kubeconfig FILE     The kubeconfig file.
+  -n, --namespace NAME  The namespace of the daemons. Default: kube-system. Put it before
+                        COMMAND too.
+
+The other global options of kubectl also work, such as --as and --request-timeout.
+To list them: kubectl options
+
+These commands use your workstation:
+  ui [--port N]          Open the web UI in your browser.
+  backup [FILE]          Write a backup to FILE.
+  backup restore FILE    Restore the backup in FILE.
+  support-bundle [FILE]  Write a support bundle to FILE.
+
+All other file names refer to the pod. To pass a local file, use: - < FILE
+To list all commands: kubectl weaveipam help
+"""
+
+
+def run(invocation: Invocation) -> int:
+    """
+    Runs the user's command in a daemon pod, and returns its exit status.
+
+    For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
+    OSError.
+    """
+    words, pod = invocation.words, choose_pod(invocation)
+    command = [*PROGRAM, *invocation.arguments]
+    if words == ["help"]:
+        command = [*PROGRAM, "--help"]
+    elif {"-h", "--help"} & {*invocation.arguments}:
+        pass
+    elif words == ["ui"]:
+        return open_ui(invocation, pod)
+    elif words == ["support-bundle"]:
+        name = f"weaveipam-{pod.node}-{time.strftime('%Y-%m-%dT%H%M%SZ', time.gmtime())}.tar.gz"
+        return download(invocation.in_pod(pod.name, *command, "-"), Path(name))
+    elif words[:-1] == ["backup", "restore"] and words[-1] != "-":
+        with Path(words[-1]).open("rb") as file:
+            os.dup2(file.fileno(), 0)
+        command = invocation.with_stream(-1)
+    elif writes_file(words):
+        to_stdout = invocation.in_pod(pod.name, *invocation.with_stream(-1))
+        return download(to_stdout, Path(words[-1]), is_backup=words[0] == "backup")
+    flags: tuple[str, ...] = ("--stdin",)
+    if os.isatty(0) and "-" not in command:
+        # A terminal would alter redirected output, and a pager needs the keyboard.
+        flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
+    return os.execvp("kubectl", invocation.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
+
+
+def main() -> int:
+    """Runs `kubectl-weaveipam`, and returns its exit status."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        invocation = parse(sys.argv[1:])
+        if invocation.arguments in ([], ["-h"], ["--help"]):
+            print(HELP, end="")
+            return 0
+        return run(invocation)
+    except PluginError as error:
+        note(str(error))
+        return error.status
+    except OSError as error:
+        note(f"{error.filename or 'kubectl'}: {error.strerror}")
+        return EXIT_FAILED
+    except KeyboardInterrupt:
+        return EXIT_INTERRUPTED
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,82 @@
+"""Chooses the daemon pod in which a command runs."""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import suppress
+from typing import NamedTuple
+
+from weaveipam.kubectl.invocation import (
+    EXIT_UNREACHABLE,
+    Invocation,
+    PluginError,
+    capture,
+    note,
+)
+
+PROBE_TIMEOUT_S, PROBES_MAX = 5.0, 3
+"""The timeout in seconds for checking that a pod responds, and the maximum number of pods to check."""
+
+_POD_TEMPLATE = (
+    "{range .items[*]}{.spec.nodeName},{.metadata.name},{.metadata.deletionTimestamp},"
+    '{.status.conditions[?(@.type=="Ready")].status},'
+    '{.status.containerStatuses[?(@.name=="weaveipam")].state.running.startedAt}{"\\n"}{end}'
+)
+
+
+class Pod(NamedTuple):
+    """A daemon pod whose container is running."""
+
+    node: str
+    name: str
+    is_ready: bool
+
+
+def choose_pod(invocation: Invocation) -> Pod:
+    """
+    Returns the pod on the node in `--node`, or else the first ready pod that responds.
+
+    If no pod is ready, any running pod is used. The last candidate is returned without being probed.
+
+    Raises:
+        PluginError: the pods cannot be listed, or none is running.
+    """
+    pods = running_pods(invocation)
+    if not pods:
+        where = f" on node {invocation.node}" if invocation.node else ""
+        raise PluginError(
+            f"no weaveipam daemon is running{where} in namespace {invocation.namespace}. To list the pods: "
+            f"kubectl -n {invocation.namespace} get pods -l app.kubernetes.io/name=weaveipam -o wide",
+            EXIT_UNREACHABLE,
+        )
+    ready = [pod for pod in pods if pod.is_ready]
+    *probed, last = (ready or pods)[: PROBES_MAX + 1]
+    # Kubernetes shows a pod as ready for up to a minute after its node has lost power.
+    chosen = next((pod for pod in probed if _responds(invocation, pod)), last)
+    if not ready and not invocation.node:
+        note(f"no daemon pod is ready, so this runs on {chosen.node}")
+    return chosen
+
+
+def running_pods(invocation: Invocation) -> list[Pod]:
+    """Returns the running daemon pods, sorted by node so that consecutive commands reach the same daemon."""
+    command = invocation.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
+    if invocation.node:
+        command.append(f"--field-selector=spec.nodeName={invocation.node}")
+    result = capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
+    if result.returncode != 0:
+        raise PluginError("kubectl cannot list the daemon pods", EXIT_UNREACHABLE)
+    rows = [line.split(",") for line in result.stdout.decode().splitlines()]
+    return sorted(
+        Pod(node, name, ready == "True" and not deleted)
+        for node, name, deleted, ready, started in rows
+        if started
+    )
+
+
+def _responds(invocation: Invocation, pod: Pod) -> bool:
+    with suppress(subprocess.TimeoutExpired):
+        if capture(invocation.in_pod(pod.name, "true"), PROBE_TIMEOUT_S, subprocess.DEVNULL).returncode == 0:
+            return True
+    note(f"cannot run commands on {pod.node}; trying the next node")
+    return False

@@ -8,6 +8,9 @@ There are three kinds:
   routes between nodes.
 - `veth` is the same network as `routed`, but our own binary connects the pods instead of the standard
   plugins.
+
+We own our entries in the list of plugins, not the file's bytes. Operators and service meshes may reformat the
+file and chain other plugins.
 """
 
 from __future__ import annotations
@@ -57,6 +60,9 @@ STANDARD_PLUGINS: Mapping[NetworkKind, Sequence[str]] = {
 
 _DEFAULT_ROUTES = ({"dst": "0.0.0.0/0"}, {"dst": "::/0"})
 
+Plugin = Mapping[str, Any]
+"""An entry in the list of plugins."""
+
 
 class Example(NamedTuple):
     """The parameters of an example network configuration that gets its addresses from this daemon."""
@@ -75,9 +81,24 @@ class Example(NamedTuple):
     This is off by default, because a node is not ready while STATUS fails, and Kubernetes then evicts its
     running pods.
     """
+    chained: Sequence[Plugin] = ()
+    """The entries of other plugins, such as `bandwidth`, which run after ours."""
+
+    def with_chained(self, plugins: Sequence[Plugin]) -> Example:
+        """Returns a copy that also chains these plugins, except the types whose work it already does."""
+        present = {plugin["type"] for plugin in self.chained}
+        if self.network is not NetworkKind.BRIDGE:
+            present.add("portmap")
+        added = (plugin for plugin in plugins if plugin["type"] not in present)
+        return self._replace(chained=(*self.chained, *added))
 
     def document(self) -> dict[str, Any]:
         """Returns the configuration as a JSON object."""
+        document = self._own_document()
+        document["plugins"] += self.chained
+        return document
+
+    def _own_document(self) -> dict[str, Any]:
         ipam: dict[str, Any] = {"type": PROGRAM, "socket": str(self.socket)}
         if self.pools:
             ipam["pools"] = list(self.pools)
@@ -112,22 +133,25 @@ class Example(NamedTuple):
 
 def read_example(content: bytes) -> Example | None:
     """
-    Returns the example that a file contains, or None if no release writes exactly this content.
+    Returns the example that a file contains, with its chained plugins, or None if our part was edited.
 
     COMPAT(0.2.0, stored): that release enabled CNI 1.1.0 by default. Its file is returned with `offers_1_1`
     unset, so that an upgrade disables that version again. Only the order of the keys distinguishes that file
     from one in which the operator has enabled the version on purpose.
     """
     try:
-        main = json.loads(content)["plugins"][0]
+        document = json.loads(content)
+        main = document["plugins"][0]
         socket, pools, mtu = Path(main["ipam"]["socket"]), main["ipam"].get("pools", ()), main.get("mtu")
         offering = Example(socket, pools, NetworkKind.VETH, mtu, offers_1_1=True)
-        for example in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
-            if content == example.content():
-                return example
         # This moves `cniVersions` to the front, where 0.2.0 wrote it.
         if content == _encode({"cniVersions": None} | offering.document()):
             return offering._replace(offers_1_1=False)
+        for example in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
+            candidate = example.with_chained([it for it in document["plugins"][1:] if it["type"] != PROGRAM])
+            own = [plugin for plugin in document["plugins"] if plugin not in candidate.chained]
+            if document | {"plugins": own} == example.document():
+                return candidate
     except (ValueError, LookupError, TypeError, AttributeError):
         pass
     return None
@@ -135,7 +159,7 @@ def read_example(content: bytes) -> Example | None:
 
 def is_example(content: bytes) -> bool:
     """
-    Returns whether a file is an unmodified example from any release, with any socket, pools and MTU.
+    Returns whether a file is an example from any release, with any socket, pools, MTU and chained plugins.
 
     A file that a power failure has emptied counts as an example too.
     """

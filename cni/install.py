@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import platform
 import re
 from collections.abc import Mapping
@@ -127,10 +128,12 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
     """
     Writes the example configuration, after which the runtime can start pods.
 
+    Plugins that others have chained in the existing file are kept.
+
     Args:
         conf_dir: The directory in which the runtime looks for configurations. It is created if necessary.
         example: The configuration. If it has no MTU, routed pods get the largest MTU that fits into VXLAN.
-        force: Whether to replace a configuration that was edited manually.
+        force: Whether to replace the whole file, even if it was edited manually.
 
     Returns:
         The path of the file, or None if a manually edited configuration was kept.
@@ -139,10 +142,16 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
         OSError: a file cannot be written.
     """
     config = conflist_path(conf_dir)
-    if config.exists() and not force and not is_example(config.read_bytes()):
+    content = config.read_bytes() if config.exists() and not force else b""
+    if not is_example(content):
         return None
     if example.mtu is None and example.network is not NetworkKind.BRIDGE:
         example = example._replace(mtu=overlay_mtu())
+    if installed := read_example(content):
+        example = example.with_chained(installed.chained)
+        # Service meshes watch the file, and would answer each write with one in their own format.
+        if example.document() == installed.document() == json.loads(content):
+            return config
     conf_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
     files.put(config, example.content(), 0o644)
     return config

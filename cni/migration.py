@@ -14,8 +14,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from cni.conflists import is_example
-from cni.install import CONFLIST, FIRST_CONFLIST, config_files
+from cni.install import CONFLIST, FIRST_CONFLIST, config_files, installed_example
 from weaveipam.core.protocol.reports import Report
 from weaveipam.kube.migration import LABEL, is_switched
 from weaveipam.system import files
@@ -111,7 +110,8 @@ class NetworkSwitch:
         # Without any conflist, the runtime could neither start nor delete pods.
         if first not in configs or len(configs) == 1:
             return
-        if is_example(first.read_bytes()):
+        example = installed_example(self._conf_dir)
+        if example and not example.chained:
             first.unlink()
         else:
             first.rename(f"{first}.off")  # keeps the operator's edits

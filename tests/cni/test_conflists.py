@@ -102,7 +102,7 @@ def test_examples_are_recognized(network: NetworkKind, mtu: int | None) -> None:
     example = Example(SOCKET, ["blue", "green"], network, mtu)
 
     assert example == read_example(example.content())
-    assert not is_example(json.dumps(example.document()).encode())
+    assert example == read_example(json.dumps(example.document(), sort_keys=True).encode())
     assert not is_example(example.content().replace(b"cniVersion", b"CNIVersion"))
     assert not is_example(example.content().replace(b'"ipam": {', b'"ipam": {"sticky": true,'))
 

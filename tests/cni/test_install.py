@@ -204,3 +204,20 @@ def test_runtimes_read_files_with_three_endings(tmp_path: Path) -> None:
         path.name for path in config_files(tmp_path)
     ]
     assert [] == config_files(tmp_path / "none")
+
+
+@pytest.mark.parametrize("network", NetworkKind)
+def test_a_chained_plugin_does_not_freeze_the_configuration(tmp_path: Path, network: NetworkKind) -> None:
+    """A reformatted file with another plugin is rewritten only for a change, and is uninstalled."""
+    example, mesh = ROUTED._replace(network=network), {"type": "istio-cni", "log_level": "info"}
+    config, document = tmp_path / "10-weaveipam.conflist", example.document()
+    document["plugins"].append(mesh)
+    config.write_text(theirs := json.dumps(document, sort_keys=True))
+    assert (config, theirs) == (install_conflist(tmp_path, example), config.read_text())
+
+    upgraded = example._replace(network=NetworkKind.VETH, mtu=1400)
+    install_conflist(tmp_path, upgraded)
+    assert [*upgraded.document()["plugins"], mesh] == json.loads(config.read_text())["plugins"]
+
+    config.write_text(theirs)
+    assert ([config], {}) == uninstall(tmp_path, tmp_path)

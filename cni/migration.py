@@ -4,6 +4,8 @@ Switches the container runtime between the old pod network and weaveipam, follow
 The old network's DaemonSet rewrites its conflist whenever it starts, so that file is left alone, and ours
 gets a name that sorts before it. The labels come from the file in which the daemon stores them, so a node
 that reboots while the API server is unreachable keeps its network.
+
+The plugins that the old conflist chains, such as `bandwidth`, are copied into ours before it takes effect.
 """
 
 from __future__ import annotations
@@ -12,10 +14,13 @@ import json
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
-from cni.install import CONFLIST, FIRST_CONFLIST, config_files, installed_example
+from cni.conflists import Plugin
+from cni.install import CONFLIST, FIRST_CONFLIST, config_files, install_conflist, installed_example
 from weaveipam.core.protocol.reports import Report
+from weaveipam.errors import ConfigError
 from weaveipam.kube.migration import LABEL, is_switched
 from weaveipam.system import files
 from weaveipam.system.log import PlainLog
@@ -70,6 +75,9 @@ class NetworkSwitch:
             except OSError as error:
                 why = f"cannot apply the label {LABEL}: {error.filename}: {error.strerror}"
                 self._log.update("migration", Report.error("cni-not-installed", why=why))
+            except ConfigError as error:
+                why = f"this node stays on the old pod network, because {error}"
+                self._log.update("migration", Report.error("cni-not-installed", why=why))
             else:
                 self._log.update("migration", None)
 
@@ -98,8 +106,10 @@ class NetworkSwitch:
 
     def _switch(self, mtu: int) -> None:
         usual, first = self._conf_dir / CONFLIST, self._conf_dir / FIRST_CONFLIST
+        chained = [] if first.exists() else _read_old_chain(self._conf_dir)
         self._install(mtu)
         if usual.exists() and not first.exists():
+            _add_chained(usual, chained)
             usual.rename(first)
             files.sync(self._conf_dir)
             self._log(Report.info("cni-switched", path=str(first)))
@@ -110,10 +120,51 @@ class NetworkSwitch:
         # Without any conflist, the runtime could neither start nor delete pods.
         if first not in configs or len(configs) == 1:
             return
-        example = installed_example(self._conf_dir)
-        if example and not example.chained:
+        if _is_reproducible(self._conf_dir):
             first.unlink()
         else:
             first.rename(f"{first}.off")  # keeps the operator's edits
         files.sync(self._conf_dir)
         self._log(Report.info("cni-rolled-back", path=str(config_files(self._conf_dir)[0])))
+
+
+def _read_plugins(config: Path) -> list[Plugin]:
+    """Returns the plugins of a network configuration. Raises `ConfigError` if it is malformed."""
+    with suppress(ValueError, LookupError, TypeError, AttributeError):
+        document = json.loads(config.read_bytes())
+        plugins = list(document.get("plugins") or [document])
+        if all(isinstance(plugin["type"], str) for plugin in plugins):
+            return plugins
+    raise ConfigError(f"{config.name} is not a valid CNI configuration. Repair or remove that file")
+
+
+def _read_old_chain(conf_dir: Path) -> list[Plugin]:
+    """Returns the chained plugins of the old network, except `portmap`, which our conflist already runs."""
+    for config in config_files(conf_dir):
+        if config.name not in {CONFLIST, FIRST_CONFLIST}:
+            main, *chained = _read_plugins(config)
+            if not main["type"].startswith("multus"):  # Multus delegates to the next configuration
+                return [plugin for plugin in chained if plugin["type"] != "portmap"]
+    return []
+
+
+def _add_chained(config: Path, chained: list[Plugin]) -> None:
+    """Adds plugins to our conflist. Raises `ConfigError` if it was edited manually and lacks one of them."""
+    if not chained:
+        return
+    if example := installed_example(config.parent):
+        install_conflist(config.parent, example.with_chained(chained))
+    elif missing := {it["type"] for it in chained} - {it["type"] for it in _read_plugins(config)}:
+        raise ConfigError(
+            f"{config.name} was edited manually, and lacks these plugins of the old network: "
+            f"{', '.join(sorted(missing))}. Add them, or remove that file"
+        )
+
+
+def _is_reproducible(conf_dir: Path) -> bool:
+    """Returns whether another switch would write our conflist as it is now."""
+    example = installed_example(conf_dir)
+    try:
+        return example is not None and list(example.chained) == _read_old_chain(conf_dir)
+    except (ConfigError, OSError):
+        return False

@@ -16,6 +16,9 @@ from weaveipam.kube.migration import LABEL
 from weaveipam.system.log import PlainLog
 
 OLD = "05-old.conflist"
+FLANNEL = '{"type": "flannel"}'
+CHAINED = [{"type": "bandwidth", "capabilities": {"bandwidth": True}}, {"type": "istio-cni"}]
+CALICO = json.dumps({"plugins": [{"type": "calico"}, {"type": "portmap"}, *CHAINED]})
 EXAMPLE = Example(Path("/run/x/cni.sock"), network=NetworkKind.VETH, mtu=1450)
 
 
@@ -25,7 +28,7 @@ class Host:
     def __init__(self, directory: Path) -> None:
         self.conf_dir, self.labels = directory / "net.d", directory / "node-labels"
         self.conf_dir.mkdir()
-        (self.conf_dir / OLD).write_text("old")
+        (self.conf_dir / OLD).write_text(FLANNEL)
         self.log = PlainLog("json", Level.INFO, io.StringIO())
         self.switch = NetworkSwitch(self.conf_dir, self.labels, self._install, self.log)
 
@@ -53,7 +56,7 @@ def test_the_label_switches_and_rolls_back(host: Host, off: str | None) -> None:
     assert [OLD] == host.label(off)
     assert [FIRST_CONFLIST, OLD] == host.label("true")
     assert [OLD] == host.label(off)
-    assert {OLD: "old"} == {path.name: path.read_text() for path in host.conf_dir.iterdir()}
+    assert {OLD: FLANNEL} == {path.name: path.read_text() for path in host.conf_dir.iterdir()}
 
 
 def test_only_a_switch_waits_for_the_routes(tmp_path: Path) -> None:
@@ -122,3 +125,28 @@ def test_a_failure_is_reported_until_it_ends(host: Host) -> None:
     (host.conf_dir / CONFLIST).rmdir()
     assert [FIRST_CONFLIST, OLD] == host.label("true")
     assert [] == list(host.log.standing())
+
+
+def test_the_chained_plugins_of_the_old_network_are_kept(host: Host) -> None:
+    """Chained plugins are found behind Multus, outlast a new MTU, and leave nothing after a rollback."""
+    (host.conf_dir / OLD).write_text(CALICO)
+    (host.conf_dir / "00-multus.conf").write_text('{"type": "multus-shim"}')
+    host.label("true")
+    host.switch.set_ready(1400)
+    main, *chained = json.loads((host.conf_dir / FIRST_CONFLIST).read_text())["plugins"]
+    assert (1400, CHAINED) == (main["mtu"], chained)
+    host.label(None)
+    assert [] == list(host.conf_dir.glob("*weaveipam*"))
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "why"),
+    [(OLD, CALICO[:40], "not a valid"), (CONFLIST, '{"type": "ptp"}', "bandwidth, istio-cni")],
+)
+def test_a_switch_that_could_drop_a_plugin_stops(host: Host, name: str, content: str, why: str) -> None:
+    """A half-written old conflist, or an edited one of ours, keeps the node on the old network."""
+    (host.conf_dir / OLD).write_text(CALICO)
+    (host.conf_dir / name).write_text(content)
+    assert FIRST_CONFLIST not in host.label("true")
+    (report,) = host.log.standing()
+    assert why in str(report)

@@ -165,6 +165,10 @@ class FreeList:
         """Returns whether exactly this address or block is held."""
         return self._holders[ip] > 0
 
+    def count_holders(self, ip: AddressRange) -> int:
+        """Returns how many holders exactly this address or block has."""
+        return self._holders[ip]
+
     def is_reserved(self, ip: AddressRange) -> bool:
         """Returns whether an address is reserved, so that `next` never returns it."""
         return bool(meeting(self._reserved[ip.family], ip.addresses))

@@ -388,21 +388,105 @@ async def move(cluster: ClaimCluster) -> None:
     await cluster.delete(CLUSTERS, "prod")
 
 
+async def move_away(cluster: ClaimCluster, name: str) -> None:
+    """Deletes a claim of a global pool as `clusterctl move` does, which leaves its address object."""
+    await cluster.change(CLAIMS, name, metadata={"annotations": {MOVED: ""}})
+    await cluster.client.delete(CLAIMS, name, cluster.namespace)
+    await cluster.change(CLAIMS, name, metadata={"finalizers": None})
+    await cluster.until(ADDRESSES, name, lambda item: not item["metadata"].get("finalizers"))
+
+
 async def moved_away(cluster: ClaimCluster) -> None:
     """A global pool stays after `clusterctl move`, and no other claim gets the address of a moved machine."""
     await pool(cluster, "all", GLOBAL_POOLS, addresses=["10.1.0.0/24"])
     await claim(cluster, "a", "all", GLOBAL_POOLS)
     assert "10.1.0.1" == await served(cluster, "a")
-    await cluster.change(CLAIMS, "a", metadata={"annotations": {MOVED: ""}})
-    await cluster.client.delete(CLAIMS, "a", cluster.namespace)
-    await cluster.change(CLAIMS, "a", metadata={"finalizers": None})
-    await cluster.until(ADDRESSES, "a", lambda item: not item["metadata"].get("finalizers"))
+    await move_away(cluster, "a")
 
     await claim(cluster, "b", "all", GLOBAL_POOLS)
     assert "10.1.0.2" == await served(cluster, "b")
     await cluster.delete(ADDRESSES, "a")
     await cluster.delete(CLAIMS, "b")
     await cluster.delete(GLOBAL_POOLS, "all")
+
+
+async def arrive(cluster: ClaimCluster, name: str, ip: str, kind: Kind = POOLS) -> None:
+    """Creates a claim of the Cluster `prod` for the pool `lan`, which records an address."""
+    spec = {"clusterName": "prod", "poolRef": {"apiGroup": GROUP, "kind": kind.name, "name": "lan"}}
+    await cluster.make(CLAIMS, name, spec, annotations={ASSIGNED: ip})
+
+
+async def address_arrives(cluster: ClaimCluster, name: str, ip: str, kind: Kind = POOLS) -> None:
+    """Creates the address object for a claim of `arrive`."""
+    reference = {"apiGroup": GROUP, "kind": kind.name, "name": "lan"}
+    spec = {"claimRef": {"name": name}, "poolRef": reference, "address": ip, "prefix": 24}
+    await cluster.make(ADDRESSES, name, spec)
+
+
+async def claims_during_a_move(cluster: ClaimCluster) -> None:
+    """A paused claim withholds its address, even across a restart, until it is served or deleted."""
+    await cluster.make(CLUSTERS, "prod", {"paused": True})
+    await arrive(cluster, "a", "10.1.0.1")
+    await pool(cluster, "lan", addresses=["10.1.0.1-10.1.0.3"])
+    await arrive(cluster, "b", "10.1.0.2")
+    await claim(cluster, "new", "lan")
+    assert "10.1.0.3" == await served(cluster, "new")
+    await cluster.stop()
+    await claim(cluster, "late", "lan")
+    cluster.start()
+    assert "10.1.0.1 is kept for the claim machines/a" in await refused(cluster, "late", "PoolExhausted")
+    await cluster.delete(CLAIMS, "b")
+    assert "10.1.0.2" == await served(cluster, "late")
+
+    await arrive(cluster, "forged", "10.1.0.3")
+    await cluster.change(CLUSTERS, "prod", spec={"paused": False})
+    assert "10.1.0.1" == await served(cluster, "a")
+    await refused(cluster, "forged", "PoolExhausted")
+    await cluster.delete(CLAIMS, "new")
+    assert "10.1.0.3" == await served(cluster, "forged")
+    await cluster.delete(CLAIMS, "a", "late", "forged")
+    await cluster.delete(POOLS, "lan")
+    await cluster.delete(CLUSTERS, "prod")
+
+
+async def claim_before_a_move(cluster: ClaimCluster) -> None:
+    """A moved claim whose address was taken before it arrived names the other user, and waits."""
+    await pool(cluster, "lan", addresses=["10.1.0.0/24"])
+    await claim(cluster, "new", "lan")
+    await arrive(cluster, "a", await served(cluster, "new"))
+    await address_arrives(cluster, "a", "10.1.0.1")
+    await cluster.settle()
+    await cluster.make(CLUSTERS, "prod", {"paused": False})
+    message = await refused(cluster, "a", "AllocationFailed")
+    assert "IPAddress machines/new" in message
+    assert "keep the machine that had the address first" in message
+    await cluster.delete(CLAIMS, "new")
+    assert "10.1.0.1" == await served(cluster, "a")
+    await cluster.delete(CLAIMS, "a")
+    await cluster.delete(POOLS, "lan")
+    await cluster.delete(CLUSTERS, "prod")
+
+
+async def moved_back(cluster: ClaimCluster) -> None:
+    """Leftovers yield to machines that return with other addresses, but not to an annotation alone."""
+    await pool(cluster, "lan", GLOBAL_POOLS, addresses=["10.1.0.0/24"])
+    for name in ("a", "b", "deleted", "elsewhere"):
+        await claim(cluster, name, "lan", GLOBAL_POOLS)
+        await served(cluster, name)
+        await move_away(cluster, name)
+    machines = {"b": "10.1.0.1", "a": "10.1.0.2", "successor": "10.1.0.3"}
+    for name, ip in {**machines, "forged": "10.1.0.4"}.items():
+        await arrive(cluster, name, ip, GLOBAL_POOLS)
+    await address_arrives(cluster, "successor", "10.1.0.3", GLOBAL_POOLS)
+    await cluster.settle()
+    await cluster.make(CLUSTERS, "prod", {"paused": False})
+
+    assert machines == {name: await served(cluster, name) for name in machines}
+    assert "IPAddress machines/elsewhere" in await refused(cluster, "forged", "AllocationFailed")
+    await cluster.delete(CLAIMS, "forged", *machines)
+    await cluster.delete(ADDRESSES, "elsewhere")
+    await cluster.delete(GLOBAL_POOLS, "lan")
+    await cluster.delete(CLUSTERS, "prod")
 
 
 async def objects_of_others(cluster: ClaimCluster) -> None:
@@ -510,6 +594,9 @@ SCENES = (
     daemon_away,
     move,
     moved_away,
+    claims_during_a_move,
+    claim_before_a_move,
+    moved_back,
     old_version,
     no_rights,
 )

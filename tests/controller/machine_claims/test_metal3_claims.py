@@ -13,8 +13,10 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply
 from support.machine_claims import DEPLOY, ClaimCluster, install_claims, serving_claims
 from weaveipam.controller.machine_claims import cluster_api
+from weaveipam.controller.machine_claims.contract import PAUSED
 from weaveipam.controller.machine_claims.controller import CLUSTERS
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES, CLAIMS, POOLS
+from weaveipam.controller.machine_claims.restores import ASSIGNED
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import ApiError, Client, Kind, Object
 from weaveipam.kube.objects import condition_of
@@ -57,6 +59,22 @@ def own(any_kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return asyncio.run(
         install_claims(any_kubeconfig, tmp_path_factory.mktemp("own") / "kubeconfig", "metal3.yaml")
     )
+
+
+async def claims_during_a_move(cluster: ClaimCluster) -> None:
+    """A paused claim withholds the address that it records, unless that is preallocated to another claim."""
+    await pool(cluster, "lan", {"subnet": "10.1.0.0/24"}, preAllocations={"fixed": "10.1.0.9"})
+    await claim(cluster, "moved", "lan", annotations={PAUSED: "", ASSIGNED: "10.1.0.1"})
+    await claim(cluster, "forged", "lan", annotations={PAUSED: "", ASSIGNED: "10.1.0.9"})
+    await claim(cluster, "static", "lan", annotations={"ipAddress": "10.1.0.1"})
+    await refused(cluster, "static", "10.1.0.1 is kept for the claim")
+    for name, address in (("new", "10.1.0.2"), ("fixed", "10.1.0.9")):
+        await claim(cluster, name, "lan")
+        assert address == await served(cluster, name)
+    await cluster.change(CLAIMS, "moved", metadata={"annotations": {PAUSED: None}})
+    assert "10.1.0.1" == await served(cluster, "moved")
+    await cluster.delete(CLAIMS, "static", "moved", "forged", "new", "fixed")
+    await cluster.delete(POOLS, "lan")
 
 
 async def both_kinds_of_claims(cluster: ClaimCluster) -> None:
@@ -281,6 +299,7 @@ async def wrong_settings(cluster: ClaimCluster) -> None:
 
 SCENES = (
     both_kinds_of_claims,
+    claims_during_a_move,
     full_pool,
     certain_addresses,
     random_addresses,

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from ring.address import parse_range
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant
-from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims
+from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims, PrefixPool
 from weaveipam.controller.machine_claims.contract import PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
@@ -254,3 +255,36 @@ def test_a_claim_without_a_spec_has_no_pool() -> None:
     item = {"metadata": {"namespace": "default", "name": "empty"}}
 
     assert ["", ""] == [form.pool_of(item).name for form in (ClusterApiClaims(), Metal3Claims())]
+
+
+def test_a_claim_withholds_only_an_address_of_its_own_pool() -> None:
+    """Overlapping pools skip a recorded address for exactly as long as the claim's own pool offers it."""
+    state = RecordingPools()
+    own, other = state.pool("own", "10.0.0.2"), state.pool("other", "10.0.0.1-10.0.0.2")
+    state.pools.withhold(own, claim("a"), AddressRange.of("10.0.0.1"), is_proven=False)
+    for addresses, free in (("10.0.0.2", 2), ("10.0.0.0/24", 1), ("10.0.0.2", 2), ("10.0.0.1", 1)):
+        state.pool("own", addresses)
+        assert free == other.free_list.free
+    state.pools.stop_withholding(claim("a"))
+    assert (1, 2) == (own.free_list.free, other.free_list.free)
+
+
+def test_a_claim_withholds_at_most_one_block() -> None:
+    """A recorded range is ignored unless it is exactly one block of the pool."""
+    form = PrefixPool("InClusterPrefixPool")
+    pools, pool = RecordingPools().pools, ClaimPool(form, form.key_of(("default", "blocks")))
+    spec = {"prefixes": ["fd00::/122"], "allocationPrefixLength": 124}
+    item = {"metadata": {"uid": "1", "generation": 1}, "spec": spec}
+    pools.note(pool, item, form.read(item))
+    for text, free in (("fd00::10/124", 3), ("fd00::/122", 4), ("fd00::8-fd00::17", 4), ("fd00::1", 4)):
+        pools.withhold(pool, claim("a"), AddressRange(*parse_range(text)), is_proven=False)
+        assert free == pool.free_list.free
+
+
+def test_a_served_claim_outranks_a_forged_record() -> None:
+    """A served claim whose address object was deleted gets its address again, whoever else records it."""
+    state, ip = RecordingPools(), AddressRange.of("10.0.0.1")
+    pool = state.pool("lan", "10.0.0.0/24")
+    for name in "abc":
+        state.pools.withhold(pool, claim(name), ip, is_proven=name == "b")
+    assert [True, False, True] == [pool.is_held_against(claim(name), ip) for name in "abc"]

@@ -7,7 +7,7 @@ behalf of the claim reconciler.
 
 There is one reconciler for each *contract*, which is the claim API of either Cluster API or Metal3 (see
 `contract`). An object has been *moved* if `clusterctl move` has copied it here from another management
-cluster.
+cluster. With a global pool, the original stays in that cluster as a *leftover*.
 """
 
 from __future__ import annotations
@@ -38,6 +38,11 @@ The annotation on address objects that a controller has created.
 
 Its value is the claim's UID at that time.
 """
+
+
+def is_created_for(item: Object, claim: Object) -> bool:
+    """Returns whether an address object was created here for a claim, rather than moved or restored."""
+    return bool((item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"])
 
 
 class _Entry(NamedTuple):
@@ -204,10 +209,9 @@ class AddressReconciler:
         try:
             await self._allocate(entry)
         except TakenError:
-            is_new = (item["metadata"].get("annotations") or {}).get(CREATED_FOR) == claim["metadata"]["uid"]
             # The previous IPAM never assigned an address twice from one pool, so a duplicate within the pool
             # cannot have been inherited from it.
-            if is_new or entry.pool.ips().count(entry.use.ip) > 1:
+            if is_created_for(item, claim) or entry.pool.ips().count(entry.use.ip) > 1:
                 raise
 
     def ip_of(self, item: Object) -> AddressRange:
@@ -301,6 +305,22 @@ class AddressReconciler:
         metadata = item["metadata"]
         has_finalizer = form.address_finalizers[self.form.name] in (metadata.get("finalizers") or ())
         return has_finalizer and bool(metadata.get("ownerReferences") or "deletionTimestamp" in metadata)
+
+    def is_leftover(self, item: Object) -> bool:
+        """
+        Returns whether an address object stayed behind when its claim moved to another management cluster.
+
+        Its global pool owns it, unlike a manual reservation, but `disown` has removed our finalizer.
+        """
+        entry, metadata = self._entries.get(key_of(item)), item["metadata"]
+        if entry is None or not entry.pool.form.is_global or metadata.get("finalizers"):
+            return False
+        return any(owner["kind"] == entry.pool.key.kind for owner in metadata.get("ownerReferences") or ())
+
+    def having(self, pool: ClaimPool, ip: AddressRange) -> list[Object]:
+        """Returns this contract's objects that have an address from a pool. It searches the whole pool."""
+        holders = (holder for holder, use in pool.addresses.items() if use.ip == ip)
+        return [self.informer.objects[key] for contract, key in holders if contract == self.form.name]
 
     async def disown(self, claim: Key) -> None:
         """Removes our finalizer from a claim's address object, which then stays until someone deletes it."""

@@ -54,6 +54,7 @@ class ClusterApiClaims(ClaimFormat):
     """Cluster API's IPAddressClaims and IPAddresses. A claim can refer to a pool in any API group."""
 
     name = "cluster-api"
+    address_field = "addressRef"
 
     def __init__(self, version: str = VERSIONS[0]) -> None:
         """Creates the format for one of the API versions in VERSIONS."""

@@ -124,6 +124,8 @@ class ClaimFormat(ABC):
     """The name of the contract. It is part of the allocation keys, so it must never change."""
     claims: Kind
     addresses: Kind
+    address_field: str
+    """The field of a claim's status that refers to its address object."""
     needs_cluster: bool = True
     """Whether a claim has to wait until the Cluster that it refers to exists."""
 
@@ -148,6 +150,10 @@ class ClaimFormat(ABC):
             )
         except ValueError:
             return None
+
+    def is_served(self, claim: Object) -> bool:
+        """Returns whether a claim's status refers to an address object."""
+        return bool((claim.get("status") or {}).get(self.address_field))
 
     def requested(self, claim: Object) -> str:
         """Returns the address that a claim's annotation requests, or an empty string if any will do."""

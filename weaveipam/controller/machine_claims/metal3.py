@@ -67,6 +67,7 @@ class Metal3Claims(ClaimFormat):
     name = "metal3"
     claims = CLAIMS
     addresses = ADDRESSES
+    address_field = "address"
     needs_cluster = False
 
     def pool_of(self, item: Object) -> PoolKey:

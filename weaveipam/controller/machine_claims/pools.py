@@ -6,7 +6,8 @@ The claim reconciler chooses addresses from this state. An address of a pool is 
 - It is *used*: an *address object* (an IPAddress resource) has assigned it to a claim.
 - It is *in flight*: a worker is allocating or releasing it, so no other worker may choose it.
 - It is *blocked*: something other than a claim of this pool has it, for example a pod.
-- It is used or in flight in a *neighbour*, which is an overlapping pool in the same address space.
+- It is *withheld*: a moved or restored claim records it, but its address object has not arrived yet.
+- It is used, in flight or withheld in a *neighbour*, which is an overlapping pool in the same address space.
 
 In each case the address is *held* in the pool's `FreeList`, which counts the holds. Claims that cannot be
 served wait for a work queue `Topic`, and are reconciled again when that topic is woken.
@@ -66,6 +67,8 @@ class ClaimPool:
         """How many of the entries in `addresses` are outside the pool's ranges."""
         self.in_flight: dict[Claimant, AddressRange] = {}
         """The address that is being allocated or released for each claim."""
+        self.recorded: dict[AddressRange, list[Claimant]] = {}
+        """The claims that record each address but lack its address object. Only the first can get it."""
         self.blocked: dict[AddressRange, None] = {}
         """Addresses that are in use elsewhere, although no address object of this pool has them."""
         self.neighbours: dict[ClaimPool, None] = {}
@@ -107,13 +110,25 @@ class ClaimPool:
         """Returns the pool's used and in-flight addresses."""
         return [*(use.ip for use in self.addresses.values()), *self.in_flight.values()]
 
+    def withheld(self) -> list[AddressRange]:
+        """Returns the recorded addresses that the pool offers. Others are ignored, as they may be forged."""
+        return [ip for ip in self.recorded if self.offers(ip)]
+
+    def offers(self, ip: AddressRange) -> bool:
+        """Returns whether `ip` is exactly one address or block of the pool, and is not preallocated."""
+        is_aligned = ip.addresses.start % ip.addresses.size == 0
+        return is_aligned and bool(self.free_list.span_of(ip)) and not self.free_list.is_reserved(ip)
+
     def is_free(self, ip: AddressRange) -> bool:
         """Returns whether an address is in the pool, free, and not preallocated."""
-        return (
-            bool(self.free_list.span_of(ip))
-            and not self.free_list.is_held(ip)
-            and not self.free_list.is_reserved(ip)
-        )
+        return self.offers(ip) and not self.free_list.is_held(ip)
+
+    def is_held_against(self, claimant: Claimant, ip: AddressRange) -> bool:
+        """Returns whether an address is held, other than by being withheld for this claim."""
+        if self.recorded.get(ip, [])[:1] != [claimant]:
+            return self.free_list.is_held(ip)
+        withholding = sum(ip in pool.recorded and pool.offers(ip) for pool in (self, *self.neighbours))
+        return self.free_list.count_holders(ip) > withholding
 
 
 class ClaimPools:
@@ -149,7 +164,9 @@ class ClaimPools:
         self._queued_in: dict[Claimant, ClaimPool] = {}
         """For each waiting claim, the pool in whose queue it is."""
         self._preferred: dict[Claimant, tuple[str, AddressRange]] = {}
-        """The network and address that each waiting claim requests, or had before it was restored."""
+        """The network and address that each waiting claim requests."""
+        self._recorded: dict[Claimant, tuple[ClaimPool, AddressRange]] = {}
+        """Where each claim is listed in `ClaimPool.recorded`."""
 
     def find(self, reference: PoolKey) -> ClaimPool | None:
         """Returns the pool that a reference points to, or None if another IPAM serves pools of that kind."""
@@ -198,7 +215,7 @@ class ClaimPools:
 
     def _rebuild(self, pool: ClaimPool, settings: PoolSettings) -> None:
         """Applies new settings to a pool, and recomputes its free list and its neighbours."""
-        ips, old_neighbours = pool.ips(), pool.neighbours
+        ips, old_neighbours = [*pool.ips(), *pool.withheld()], pool.neighbours
         for other in old_neighbours:
             del other.neighbours[pool]
             for ip in ips:
@@ -208,6 +225,7 @@ class ClaimPools:
         pool.free_list = FreeList(
             settings.spans, block=settings.block, reserved=settings.preallocated.values(), rng=rng
         )
+        ips = [*pool.ips(), *pool.withheld()]  # the pool may offer other addresses now
         for ip in ips:
             pool.free_list.hold(ip)
         pool.outside = sum(pool.free_list.span_of(use.ip) is None for use in pool.addresses.values())
@@ -218,7 +236,7 @@ class ClaimPools:
                 pool.neighbours[other] = other.neighbours[pool] = None
                 for ip in ips:
                     self._hold_for_neighbour(other, pool, ip)
-                for ip in other.ips():
+                for ip in (*other.ips(), *other.withheld()):
                     self._hold_for_neighbour(pool, other, ip)
         for other in old_neighbours:
             self._advance_queue(other)
@@ -288,6 +306,34 @@ class ClaimPools:
         """
         ip = pool.in_flight.pop(claimant, None)
         if ip is not None:
+            self._release(pool, ip)
+
+    def withhold(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange, *, is_proven: bool) -> None:
+        """
+        Keeps other claims from getting the address that a claim records. Whoever has the address keeps it.
+
+        If several claims record an address, the first one wins, unless a later one `is_proven` by its status.
+        """
+        if self._recorded.get(claimant) == (pool, ip):
+            return
+        self.stop_withholding(claimant)
+        self._recorded[claimant] = pool, ip
+        if ip not in pool.recorded and pool.offers(ip):
+            self._hold(pool, ip)
+        claimants = pool.recorded.setdefault(ip, [])
+        claimants.insert(0 if is_proven else len(claimants), claimant)
+
+    def stop_withholding(self, claimant: Claimant) -> None:
+        """Undoes `withhold`, if an address is withheld for the claim."""
+        if claimant not in self._recorded:
+            return
+        pool, ip = self._recorded.pop(claimant)
+        pool.recorded[ip].remove(claimant)
+        if pool.recorded[ip]:
+            self._wake(pool.topic_of(ip))
+            return
+        del pool.recorded[ip]
+        if pool.offers(ip):
             self._release(pool, ip)
 
     def block(self, pool: ClaimPool, ip: AddressRange) -> None:

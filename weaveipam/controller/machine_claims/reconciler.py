@@ -22,7 +22,7 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import DaemonAllocations, TakenError, UnavailableError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals
-from weaveipam.controller.machine_claims.addresses import AddressReconciler
+from weaveipam.controller.machine_claims.addresses import AddressReconciler, is_created_for
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant
 from weaveipam.controller.machine_claims.contract import (
     CLUSTER_LABEL,
@@ -34,7 +34,12 @@ from weaveipam.controller.machine_claims.contract import (
     label_of,
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
-from weaveipam.controller.machine_claims.restores import ASSIGNED, Restores, preferred_address_of
+from weaveipam.controller.machine_claims.restores import (
+    ASSIGNED,
+    Restores,
+    preferred_address_of,
+    recorded_address_of,
+)
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -133,6 +138,7 @@ class ClaimReconciler:
         not determine which claim is served first.
         """
         claim = self._claims.objects.get(key)
+        self._withhold_recorded(Claimant(self._form.name, key), claim)
         if claim is None or "deletionTimestamp" in claim["metadata"] or self._addresses.has_object(key):
             return False
         pool = self._pools.find(self._form.pool_of(claim))
@@ -140,6 +146,16 @@ class ClaimReconciler:
             return False
         self._pools.join(pool, Age.of(Claimant(self._form.name, key), claim), preferred_address_of(claim))
         return True
+
+    def _withhold_recorded(self, claimant: Claimant, claim: Object | None) -> None:
+        """Withholds the address that a claim records until the claim has its object, even if it is paused."""
+        if claim and "deletionTimestamp" not in claim["metadata"] and (ip := recorded_address_of(claim)):
+            pool, address = self._pools.find(self._form.pool_of(claim)), self._addresses.of(claimant.key)
+            lacks_object = address is None or self._addresses.is_leftover(address)
+            if pool and lacks_object and ip == preferred_address_of(claim):
+                self._pools.withhold(pool, claimant, ip, is_proven=self._form.is_served(claim))
+                return
+        self._pools.stop_withholding(claimant)
 
     def _on_deleted(self, claim: Object) -> None:
         self._restores.forget(key_of(claim))
@@ -202,6 +218,8 @@ class ClaimReconciler:
         if paused := await self._check_paused(claim, pool):
             self._pools.leave(claimant)
             return paused
+        if failure := await self._drop_outdated_leftover(claim, pool):
+            return await self._fail(claimant, claim, failure)
         if address := self._addresses.of(claimant.key):
             self._pools.leave(claimant)
             self._addresses.check(address)
@@ -220,6 +238,42 @@ class ClaimReconciler:
         self._without_pool_since.pop(claimant, None)
         return await self._publish(claim, outcome, pool)
 
+    async def _drop_outdated_leftover(self, claim: Object, pool: ClaimPool) -> ClaimFailure | None:
+        """
+        Deletes the leftover of a claim that has moved back with another address, or returns why it must wait.
+
+        `clusterctl move` does not overwrite the leftover, so only the claim records the machine's address.
+        """
+        addresses, key = self._addresses, key_of(claim)
+        item, ip = addresses.of(key), recorded_address_of(claim)
+        if not (item and ip and addresses.is_leftover(item)):
+            return None
+        if ip == addresses.ip_of(item) or self._form.is_served(claim):
+            return None
+        if not pool.offers(ip) or not all(map(addresses.is_leftover, addresses.having(pool, ip))):
+            return refusals.recorded_address_failure(pool, ip)
+        await self._release_address(key, pool)
+        return None
+
+    async def _resolve_duplicate(self, claim: Object, address: Object, pool: ClaimPool) -> str:
+        """
+        Returns the advice for a claim whose address object has an address that is in use elsewhere.
+
+        Raises:
+            RetryError: only a leftover had the address, and has been deleted. The other management cluster
+                had reassigned the address to this claim.
+        """
+        if is_created_for(address, claim) and not recorded_address_of(claim):
+            return "Recreate the claim"  # its machine has never been given an address
+        ip = self._addresses.ip_of(address)
+        for other in self._addresses.having(pool, ip):
+            key = self._form.claim_of(other)
+            is_abandoned = self._addresses.is_leftover(other) and key not in self._claims.objects
+            if is_abandoned and not is_created_for(address, claim):
+                await self._release_address(key, pool)
+                raise RetryError
+        return refusals.duplicate_advice(pool, ip, address)
+
     async def _publish(self, claim: Object, address: Object, pool: ClaimPool, *wait_for: Topic) -> Result:
         """
         Writes the address to a claim's status. From then on, consumers use the address.
@@ -233,7 +287,8 @@ class ClaimReconciler:
                 await self._addresses.confirm(address, claim)
             except TakenError as error:
                 message = f"the claim's {self._form.addresses.name} has {ip}, but {error}. "
-                await self._report(claim, ClaimFailure(ClaimProblem.IN_USE, message + "Recreate the claim"))
+                message += await self._resolve_duplicate(claim, address, pool)
+                await self._report(claim, ClaimFailure(ClaimProblem.IN_USE, message))
                 return Result(LONG_RETRY_S, [*wait_for, pool.topic_of(ip)])
             if not await self._manager.still_leads():
                 raise RetryError
@@ -279,15 +334,9 @@ class ClaimReconciler:
         else:
             self._join_pool_queue(claimant.key)  # its address object may have just been deleted
         required = await self._reuse_allocation(claimant, pool, required) or required
-        previous = None if required else preferred_address_of(claim)
-        if (
-            previous
-            and pool.is_free(previous)
-            and (
-                address := await self._try_address(claimant, claim, pool, previous, can_choose_another=False)
-            )
-        ):
-            return address
+        recorded = None if required else recorded_address_of(claim)
+        if recorded and (outcome := await self._try_recorded(claimant, claim, pool, recorded)):
+            return outcome
         started_at = self._clock.now()
         while self._clock.now() < started_at + ATTEMPTS_TIMEOUT_S:
             unavailable = self._allocations.unavailable(pool.network)
@@ -298,8 +347,10 @@ class ClaimReconciler:
                 )
             if next_ip is None:
                 pools.sleep(pool, claimant)
-                return refusals.exhausted_failure(pool)
-            if required and pool.free_list.is_held(required):
+                # The queue does not wake a claim for a withheld address, which never counts as free.
+                topics = [pool.topic_of(recorded), pool.topic] if recorded else []
+                return refusals.exhausted_failure(pool)._replace(wait_for=topics)
+            if required and pool.is_held_against(claimant, required):
                 return refusals.in_use_failure(pool, required)
             if not required and not pools.has_turn(pool, claimant, next_ip):
                 return None
@@ -308,6 +359,20 @@ class ClaimReconciler:
             ):
                 return address
         raise RetryError
+
+    async def _try_recorded(
+        self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange
+    ) -> Object | ClaimFailure | None:
+        """Tries to assign the address that a claim records. Returns None if it should get another one."""
+        if not pool.offers(ip):
+            return None
+        if not pool.is_held_against(claimant, ip):
+            return await self._try_address(claimant, claim, pool, ip, can_choose_another=False)
+        if ip in pool.in_flight.values():
+            raise RetryError  # it may be about to be released
+        if any(map(self._addresses.is_leftover, self._addresses.having(pool, ip))):
+            return refusals.recorded_address_failure(pool, ip)
+        return None
 
     async def _reuse_allocation(
         self, claimant: Claimant, pool: ClaimPool, required: AddressRange | None
@@ -320,7 +385,8 @@ class ClaimReconciler:
         """
         key = key_for(*claimant)
         if allocation := self._allocations.first(key):
-            is_free = pool.free_list.span_of(allocation.ip) and not pool.free_list.is_held(allocation.ip)
+            is_held = pool.is_held_against(claimant, allocation.ip)
+            is_free = pool.free_list.span_of(allocation.ip) and not is_held
             if is_free and allocation.is_at(required or allocation.ip, pool.network):
                 return allocation.ip
             await self._allocations.release(key)

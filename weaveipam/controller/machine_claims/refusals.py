@@ -19,7 +19,9 @@ from weaveipam.controller.machine_claims.contract import (
     PoolSettings,
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool
+from weaveipam.controller.machine_claims.restores import ASSIGNED
 from weaveipam.kube.client import Object
+from weaveipam.kube.informer import key_of
 
 
 def parse_settings(form: PoolFormat, item: Object) -> tuple[PoolSettings, str]:
@@ -83,6 +85,8 @@ def exhausted_failure(pool: ClaimPool) -> ClaimFailure:
     reasons = [overlap_message(pool)] if pool.used_by_neighbours else []
     if pool.blocked:
         reasons.append(f"{_as_subject(pool.blocked)} in use or excluded elsewhere, for example by pods")
+    if withheld := pool.withheld():
+        reasons.append(_withheld_message(pool, min(withheld)))
     if any(not pool.free_list.is_held(ip) for ip in pool.settings.preallocated.values()):
         reasons.append("It keeps addresses for other claims")
     state = (
@@ -96,9 +100,34 @@ def in_use_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Returns the failure for a claim that needs a specific address that is in use."""
     users = [other for other in pool.used_by_neighbours if ip in other.ips()]
     through = f" through {_format_pools(users)}" if users else ""
-    message = f"{ip} is in use{through}. The claim gets it as soon as it is free"
+    state = _withheld_message(pool, ip) if ip in pool.recorded else f"{ip} is in use{through}"
+    message = f"{state}. The claim gets it as soon as it is free"
     # Also wait for the pool's topic, because the pool may later preallocate another address for the claim.
     return ClaimFailure(ClaimProblem.IN_USE, message, [pool.topic_of(ip), pool.topic])
+
+
+def _withheld_message(pool: ClaimPool, ip: AddressRange) -> str:
+    return f"{ip} is kept for the claim {'/'.join(pool.recorded[ip][0].key)}, which had it before"
+
+
+def duplicate_advice(pool: ClaimPool, ip: AddressRange, own: Object | None = None) -> str:
+    """Returns what to do if an address object other than `own` has the address of a moved machine."""
+    keys = {key for (_, key), use in pool.addresses.items() if use.ip == ip}
+    others = sorted(keys - {key_of(own)} if own else keys)
+    other = f"the IPAddress {'/'.join(others[0])}" if others else "the other IPAddress"
+    return (
+        f"If no machine uses {other}, delete it and its claim. "
+        "Otherwise keep the machine that had the address first, and replace the newer one"
+    )
+
+
+def recorded_address_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
+    """Returns the failure for a moved claim that cannot get the address that it records."""
+    problem, why = ClaimProblem.IN_USE, f"is in use. {duplicate_advice(pool, ip)}"
+    if not pool.offers(ip):
+        problem, why = ClaimProblem.OUT_OF_RANGE, f"is not in {pool.key.kind} {pool.key.name}. Add it"
+    message = f"the claim had {ip}, which {why}. If this claim is new, remove its annotation {ASSIGNED}"
+    return ClaimFailure(problem, message, [pool.topic_of(ip), pool.topic])
 
 
 def overlap_message(pool: ClaimPool) -> str:

@@ -1,9 +1,9 @@
 """
-Helps a claim that is restored from a backup to get its previous address back.
+Helps a claim that is moved here, or restored from a backup, to get its previous address back.
 
-Velero restores claims before their address objects, and without their status. Each claim therefore records
-its address in an annotation. The annotation is only a hint, because users can forge it and other controllers
-may remove it.
+`clusterctl move` and Velero create claims before their address objects, and without their status. Each claim
+therefore records its address in an annotation. The annotation is only a hint, because users can forge it and
+other controllers may remove it.
 """
 
 from __future__ import annotations
@@ -26,8 +26,16 @@ RESTORE_S = 60.0
 
 def preferred_address_of(claim: Object) -> AddressRange | None:
     """Returns the address that a claim requests, or else the address or block that it had before, if any."""
-    annotations = claim["metadata"].get("annotations") or {}
-    if text := annotations.get(REQUESTED) or annotations.get(ASSIGNED):
+    return _parse_annotation(claim, REQUESTED) or recorded_address_of(claim)
+
+
+def recorded_address_of(claim: Object) -> AddressRange | None:
+    """Returns the address or block that a claim had before, if it records one."""
+    return _parse_annotation(claim, ASSIGNED)
+
+
+def _parse_annotation(claim: Object, name: str) -> AddressRange | None:
+    if text := (claim["metadata"].get("annotations") or {}).get(name):
         with suppress(ValueError):
             return AddressRange(*parse_range(text))
     return None

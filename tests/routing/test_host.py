@@ -178,6 +178,27 @@ def test_a_network_that_comes_later_costs_no_routes(kernel: Kernel) -> None:
     assert "contains 10.32.0.192/28, which this host is connected to" in kernel.events()["pool-overlaps"]
 
 
+@pytest.mark.parametrize(
+    ("route", "is_reported"),
+    [
+        ("10.32.0.16/28 via 172.30.0.254 dev eth0", True),
+        ("10.32.0.0/24 dev eth0", True),
+        ("10.0.0.0/8 via 172.30.0.254", False),
+        ("10.32.0.5 dev eth0", False),
+        ("10.32.0.16/28 via 172.30.0.2", False),
+        ("10.32.0.16/28 via 10.32.0.16 dev eth0 onlink", False),
+        ("10.32.0.16/28 via 172.30.0.254 proto bird", False),
+    ],
+)
+def test_a_route_into_a_pool_is_reported(kernel: Kernel, route: str, is_reported: bool) -> None:
+    """A static route into a pool is reported unless it belongs to a pod network. Pods keep their routes."""
+    kernel.run(lambda: subprocess.run(["ip", "route", "add", *route.split()], check=True))
+
+    assert kernel.follow(VIEW) == ALL
+    why = kernel.events().get("pool-overlaps", "")
+    assert route in why if is_reported else not why
+
+
 def test_other_nodes_know_the_hardware_address(kernel: Kernel) -> None:
     """The tunnel's MAC follows from the daemon's advertised address, even if packets have another source."""
     kernel.follow(VIEW, RoutesConfig(node_address=ip_address("172.30.0.9")))

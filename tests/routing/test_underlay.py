@@ -40,7 +40,7 @@ def test_neighbours_are_on_the_segment(underlay: Underlay) -> None:
     [
         ("172.30.1.0/24", "172.30.1.7, the address of a node"),
         ("172.30.0.254/32", "172.30.0.254, the default gateway"),
-        ("172.30.0.0/16", "172.30.0.0/24, which this host is connected to"),
+        ("172.30.0.0/16", "172.30.0.0/24, which this host is connected to on eth0"),
         ("10.32.0.0/16", None),
         ("172.30.0.128/26", None),
     ],

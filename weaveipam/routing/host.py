@@ -44,7 +44,14 @@ from weaveipam.routing.tunnel import (
 )
 from weaveipam.routing.tunnel_choice import NextHops
 from weaveipam.routing.tunnel_peers import TunnelPeers
-from weaveipam.routing.underlay import Underlay, api_service, contains, read_underlay, why_unroutable
+from weaveipam.routing.underlay import (
+    Underlay,
+    api_service,
+    contains,
+    find_shadowed_route,
+    read_underlay,
+    why_unroutable,
+)
 from weaveipam.routing.uplinks import read_uplinks
 from weaveipam.system.log import PlainLog
 
@@ -297,7 +304,7 @@ class Host:
 
         A pool that already has routes stays in the view, because its pods depend on them. This happens if the
         host joins an overlapping network after the pool was routed. The second result describes the overlap
-        of each such pool, by pool name.
+        of each such pool, and of each pool that shadows a route of the host, by pool name.
         """
         nodes = [node for node in view.nodes.values() if node is not None]
         problems = {pool.name: self._why_unroutable(pool, underlay, nodes) for pool in view.pools}
@@ -307,6 +314,8 @@ class Host:
             why = problems[pool.name]
             if why is None:
                 pools.append(pool)
+                if shadowed := find_shadowed_route(pool.prefixes, underlay, nodes):
+                    overlaps[pool.name] = shadowed
             elif any(contains(outer, inner) for outer in pool.prefixes for inner in routed):
                 pools.append(pool)
                 overlaps[pool.name] = why

@@ -9,9 +9,10 @@ one netlink message.
 from __future__ import annotations
 
 import os
+import socket
 import struct
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import lru_cache
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface, ip_network
 from typing import Any, NamedTuple, TypeAlias
@@ -42,6 +43,8 @@ _ROUTE_BYTES = 12
 _DESTINATION, _DEVICE, _GATEWAY, _PRIORITY, _VIA = 1, 4, 5, 6, 18
 """`RTA_*` attribute numbers."""
 _MAIN_TABLE, _KERNEL, _UNICAST = 254, 2, 1
+_CONFIGURED = frozenset({3, 4, 9, 16})
+"""The route protocols `boot`, `static`, `ra` and `dhcp`. Routing daemons, which know pods too, use others."""
 _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
 """`IFF_*` flags."""
 
@@ -80,6 +83,18 @@ class DeviceAddress(NamedTuple):
     device: int
 
 
+class StaticRoute(NamedTuple):
+    """A configured route to a specific network. It prints as in `ip route`."""
+
+    prefix: Prefix
+    gateway: Address | None
+    device_name: str
+
+    def __str__(self) -> str:
+        via = f" via {self.gateway}" if self.gateway else ""
+        return f"{self.prefix}{via} dev {self.device_name}"
+
+
 @dataclass(frozen=True, slots=True)
 class Underlay:
     """A snapshot of how this host reaches other hosts."""
@@ -92,6 +107,10 @@ class Underlay:
     """The gateways of the default routes."""
     without_segment: frozenset[int] = frozenset()
     """The indexes of the devices in `assigned` that are not on a layer 2 segment, such as WireGuard's."""
+    device_names: Mapping[int, str] = field(default_factory=dict)
+    """The name of each device in `assigned`, by index."""
+    routes: tuple[StaticRoute, ...] = ()
+    """The configured routes of the main table, except default routes and routes to single local pods."""
 
     def is_neighbour(self, node: Address, *, on_segment: bool = False) -> bool:
         """
@@ -177,7 +196,29 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
     )
     links = {device: read_link(netlink, device) for device in {address.device for address in assigned}}
     without_segment = frozenset(device for device, link in links.items() if link and not link.is_segment)
-    return Underlay(assigned, tuple(filter(None, map(gateway_of, default_routes(netlink)))), without_segment)
+    gateways = tuple(filter(None, map(gateway_of, default_routes(netlink))))
+    names = {device: _device_name(device) for device in links}
+    return Underlay(assigned, gateways, without_segment, names, tuple(_static_routes(netlink)))
+
+
+def _device_name(device: int) -> str:
+    try:
+        return socket.if_indextoname(device)
+    except OSError:  # the device has just been deleted
+        return f"if{device}"
+
+
+def _static_routes(netlink: Netlink) -> Iterator[StaticRoute]:
+    def is_static(entry: bytes) -> bool:
+        # Bytes 1, 4, 5 and 7 of an `rtmsg` are the prefix length, the table, the protocol and the type.
+        return entry[5] in _CONFIGURED and entry[1] > 0 and entry[4] == _MAIN_TABLE and entry[7] == _UNICAST
+
+    for family in FAMILIES.values():
+        for entry in netlink.read(Request(RTM_GETROUTE, {"family": family, "table": _MAIN_TABLE}), is_static):
+            values = attributes(entry, _ROUTE_BYTES)
+            if _DEVICE in values and (_GATEWAY in values or entry[1] < HOST_LENGTHS.get(entry[0], 0)):
+                name = _device_name(struct.unpack("=i", values[_DEVICE])[0])
+                yield StaticRoute(ip_network((values[_DESTINATION], entry[1])), gateway_of(values), name)
 
 
 def read_link(netlink: Netlink, device: int) -> DeviceState | None:
@@ -238,10 +279,9 @@ def why_unroutable(
                 "Services would share addresses. Give the pool ranges that Services do not have"
             )
         overlaps = {
-            f"{assigned.interface.network}, which this host is connected to": contains(
-                prefix, assigned.interface.network
-            )
-            for assigned in underlay.assigned
+            f"{interface.network}, which this host is connected to on {underlay.device_names[device]}": True
+            for interface, device in underlay.assigned
+            if contains(prefix, interface.network)
         }
         overlaps |= {
             f"{gateway}, the default gateway of this host": gateway in prefix for gateway in underlay.gateways
@@ -249,6 +289,29 @@ def why_unroutable(
         overlaps |= {f"{node}, the address of a node": node in prefix for node in node_list}
         for overlap in (text for text, applies in overlaps.items() if applies):
             return f"its range {prefix} contains {overlap}, so routes would make hosts unreachable. {remedy}"
+    return None
+
+
+def find_shadowed_route(
+    prefixes: Collection[Prefix], underlay: Underlay, nodes: Collection[Address]
+) -> str | None:
+    """
+    Describes a route of the host to a network inside a pool, and the remedy. Returns None if there is none.
+
+    Routes through a node, or through an address of the pool, belong to a pod network and are ignored. Other
+    routes can lead to pods too, so unlike the result of `why_unroutable`, this must not stop the routing.
+    """
+    node_set = set(nodes)
+    for route in underlay.routes:
+        for prefix in prefixes:
+            if not contains(prefix, route.prefix):
+                continue
+            if route.gateway is None or not (route.gateway in prefix or route.gateway in node_set):
+                return (
+                    f"its range {prefix} contains the destination of this host's route {route}, so routes to "
+                    "pods can make that network unreachable. Give the pool ranges outside that network, or "
+                    "delete the route if it only leads to pods"
+                )
     return None
 
 

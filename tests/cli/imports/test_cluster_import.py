@@ -72,6 +72,14 @@ def test_new_pools_have_the_settings_of_calico(place: Path) -> None:
     assert (0, {"new": EXISTS}, 1) == (status, results(answer), answer["held"])
 
 
+def test_the_preview_warns_about_a_pool_with_a_node(place: Path) -> None:
+    """A dry run warns about a pool that cannot be routed, and about no other."""
+    pools = calico_pool("hosts", "127.0.0.0/8"), calico_pool("apart", "203.0.113.0/24")
+    _, _, errors = imported(place, *pools, more=("--dry-run",))
+    assert "warning: pool hosts: its range 127.0.0.0/8 contains 127." in errors
+    assert "apart" not in errors
+
+
 def test_pools_that_overlap_are_explained(place: Path) -> None:
     """A Calico pool inside the existing pool p is not created, and one that contains p is rejected."""
     status, answer, said = imported(

@@ -147,8 +147,18 @@ def test_a_disabled_pool_stays_open_for_the_import() -> None:
     """A disabled pool stays open for the import, or its addresses in use could not be taken over."""
     assert {"manual": True} == settings_of(disabled=True)
     assert "disable it here too" in notes_of(disabled=True)
-    (unused,) = read_calico([calico_pool("old", "10.7.0.0/16", disabled=True), USED]).pools
+    (unused,) = read_calico(
+        [calico_pool("old", "10.7.0.0/16", disabled=True), block("10.7.0.0/26", "a", {})]
+    ).pools
     assert unused.settings["disabled"] is True
+
+
+@pytest.mark.parametrize("cidr", ["172.20.0.0/16", "10.0.0.0/8", "fd00::/8"])
+def test_a_pool_that_only_prevents_nat_becomes_a_setting(cidr: str) -> None:
+    """A disabled pool without blocks of its own is not created, even if it contains the pod pool."""
+    found = read_calico([calico_pool("main", "10.244.0.0/16"), calico_pool("lan", cidr, disabled=True), USED])
+    assert ["main"] == [pool.name for pool in found.pools]
+    assert f'masquerade_except = ["{cidr}"]' in found.facts["without NAT"]
 
 
 @pytest.mark.parametrize(
@@ -176,12 +186,12 @@ def test_objects_of_others_are_not_calico() -> None:
         read_calico([other])
 
 
-@pytest.mark.parametrize(("word", "disabled"), [("False", None), ("no", None), ("TRUE", True)])
+@pytest.mark.parametrize(("word", "disabled"), [("False", False), ("no", False), ("TRUE", True)])
 def test_each_spelling_of_a_switch_counts(word: str, disabled: object) -> None:
     """Every YAML spelling of a boolean is accepted, because people also write manifests by hand."""
     head = "apiVersion: projectcalico.org/v3\nkind: IPPool\nmetadata: {name: a}\n"
-    (pool,) = read_calico(read_objects(f"{head}spec: {{cidr: 10.0.0.0/24, disabled: {word}}}".encode())).pools
-    assert pool.settings.get("disabled") is disabled
+    found = read_calico(read_objects(f"{head}spec: {{cidr: 10.0.0.0/24, disabled: {word}}}".encode()))
+    assert ("without NAT" in found.facts) is disabled
 
 
 @pytest.mark.parametrize(

@@ -172,8 +172,11 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
     kubectl. Without a file, the command reads them from the API server, using your kubeconfig or the pod's
     service account.
     """
+    from weaveipam.cli.imports.host_overlaps import warn_about_overlaps  # noqa: PLC0415 - slow to import
+
     with _with_advice("calico"):
         cluster = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.API_VERSIONS)))
+    warn_about_overlaps(cluster.pools)
     import_cluster(cluster, ImportOptions(**options), node, "calico")
 
 

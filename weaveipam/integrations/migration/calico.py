@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_address, subtract, union
+from ring.address import Family, Range, format_address, format_range, subtract, union
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.address_list import PREFIX
 from weaveipam.integrations.migration.calico_selectors import translate
@@ -119,11 +119,40 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
     reserved = [*_reservations(by_kind["IPReservation"], faults), *nodeless]
     used = Ranges((family, Range(start, start + 1)) for family, start in (use.address for use in uses))
     addresses = _Addresses(Ranges(reserved), Ranges(_blocks(by_kind["IPAMBlock"])), used)
-    pools = [pool for item in by_kind["IPPool"] for pool in _pools(item, addresses, faults)]
+    parsed = [(item, pool) for item in by_kind["IPPool"] for pool in _pools(item, addresses, faults)]
+    pools = [pool for _, pool in parsed]
+    exempt = [pool for item, pool in parsed if _is_nat_exemption(item, pool, pools)]
+    if exempt:
+        facts["without NAT"] = _exemption_message(exempt)
+        pools = [pool for pool in pools if pool not in exempt]
     pools.sort(key=lambda pool: (pool.family, -pool.range.size, pool.range.start))
     if nodeless:
         facts["of no node"] = f"{len(nodeless)}, such as those of Services; reserved in their pools"
     return SourceCluster(tuple(pools), tuple(_entry(use) for use in uses if use.node), tuple(faults), facts)
+
+
+def _is_nat_exemption(ip_pool: Object, pool: SourcePool, pools: Iterable[SourcePool]) -> bool:
+    """
+    Returns whether an `IPPool` stands for an external network, which routing it would make unreachable.
+
+    Calico does not masquerade traffic to any of its pools, so users exempt a network with a disabled pool.
+    Unlike a retired pod pool, it has no selector, and no blocks apart from those of the pools inside it.
+    """
+    if not ip_pool["spec"].get("disabled") or pool.settings.keys() & {"node_selector", "namespace_selector"}:
+        return False
+    smaller = [
+        other.range for other in pools if other.family is pool.family and other.range.size < pool.range.size
+    ]
+    return not subtract(pool.busy, smaller)
+
+
+def _exemption_message(exempt: Sequence[SourcePool]) -> str:
+    names = ", ".join(pool.name for pool in exempt)
+    cidrs = json.dumps([format_range(pool.family, pool.range) for pool in exempt])
+    return (
+        f"{names}: disabled and unused, so no pool is created. Pods keep their source addresses for these "
+        f"networks only if [routes] has masquerade_except = {cidrs}. Leave the names out of routes.pools"
+    )
 
 
 def _reservations(reservations: Iterable[Object], faults: list[Fault]) -> Iterator[tuple[Family, Range]]:

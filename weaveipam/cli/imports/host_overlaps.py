@@ -1,0 +1,41 @@
+"""Warns before an import about pod pools whose routes would cut this host off from a network that it uses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from ipaddress import ip_address
+
+from weaveipam.cli.common import ask, note
+from weaveipam.integrations.migration.cluster import SourcePool
+from weaveipam.routing.model import Address
+from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.prefixes import prefix_of
+from weaveipam.routing.underlay import find_shadowed_route, read_underlay, why_unroutable
+
+_REMEDY = (
+    "It will not be routed. If pods use it, keep the old pod network, and use a live migration to move them "
+    "to another range"
+)
+
+
+def warn_about_overlaps(pools: Iterable[SourcePool]) -> None:
+    """Prints what `weaveipam routes` would report on this host about the pools, which must be CIDRs."""
+    nodes = list(_node_addresses())
+    try:
+        with Netlink() as netlink:
+            underlay = read_underlay(netlink, None, 0)
+    except OSError as error:
+        note(f"warning: cannot check whether the pools overlap this host's networks: {error}")
+        return
+    for pool in pools:
+        prefixes = [prefix_of(pool.family, pool.range)]
+        unroutable = why_unroutable(prefixes, underlay, nodes, _REMEDY)
+        if why := unroutable or find_shadowed_route(prefixes, underlay, nodes):
+            note(f"warning: pool {pool.name}: {why}")
+
+
+def _node_addresses() -> Iterator[Address]:
+    for member in ask("GET", "/v1/members"):
+        with suppress(ValueError):  # the endpoint is unknown, or has a hostname
+            yield ip_address(member["endpoint"].rpartition(":")[0].strip("[]"))

@@ -11,8 +11,8 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
+from weaveipam.config.cluster_facts import HEALTH_PORT
 from weaveipam.routing.check.kube_proxy import (
-    HEALTH_PORT,
     flushed_findings,
     kube_proxy_findings,
     lacks_rules,

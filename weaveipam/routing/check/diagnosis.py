@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
+from weaveipam.config.cluster_facts import NO_STRICT_ARP, how_to_configure_proxy
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES, Port
 from weaveipam.routing.check.allow_rules import (
@@ -326,12 +327,7 @@ def _check_routed_clients(facts: Facts) -> Iterator[Report]:
 
 def _check_ipvs(facts: Facts) -> Iterator[Report]:
     if facts.ipvs_answers_arp:
-        why = (
-            "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
-            "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
-            "restart kube-proxy. With kubeadm: kubectl -n kube-system edit configmap kube-proxy && "
-            "kubectl -n kube-system rollout restart daemonset kube-proxy"
-        )
+        why = f"{NO_STRICT_ARP} {how_to_configure_proxy('ipvs-strict-arp=true')}"
         yield Report.warning("ipvs-without-strict-arp", why=why)
 
 

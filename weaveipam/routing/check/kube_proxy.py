@@ -18,6 +18,7 @@ from contextlib import closing, suppress
 from ipaddress import ip_address, ip_network
 from typing import TypeAlias
 
+from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.chains import POD_DEVICES
@@ -36,8 +37,6 @@ Detector: TypeAlias = Prefix | str
 _MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
 _SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
 _TABLE = "kube-proxy"
-HEALTH_PORT = 10256
-"""The default port of kube-proxy's health endpoint."""
 _NOT_EQUAL, _NETWORK_HEADER = 1, 1
 """`NFT_CMP_NEQ` and `NFT_PAYLOAD_NETWORK_HEADER`."""
 _INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
@@ -150,10 +149,7 @@ def _explain(criterion: str, missed: Sequence[Prefix], pods: Sequence[Prefix]) -
         f"{listed([str(prefix) for prefix in missed])} to Services. Servers see a node as the client, and "
         "NetworkPolicies deny allowed pods. Set kube-proxy's detectLocalMode to ClusterCIDR, and its "
         f"clusterCIDR to a CIDR that contains {covering} but no node address. During a migration, it must "
-        f"also contain the old pod CIDR.{alternative} With kubeadm: "
-        "kubectl -n kube-system edit configmap kube-proxy && "
-        "kubectl -n kube-system rollout restart daemonset kube-proxy. With K3s or RKE2, restart each node's "
-        "service with --kube-proxy-arg=cluster-cidr=CIDR"
+        f"also contain the old pod CIDR.{alternative} {how_to_configure_proxy('cluster-cidr=CIDR')}"
     )
 
 

@@ -9,13 +9,12 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
+from weaveipam.config.cluster_facts import HEALTH_PORT
 from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
 from weaveipam.system import files
 
 FILE_NAME = "kube-proxy"
 """The file in the data directory that exists once kube-proxy has responded. It lists outdated Services."""
-HEALTH_PORT = 10256
-"""The default port of kube-proxy's health endpoints."""
 TIMEOUT_S = 2.0
 """Seconds to wait for the response to a health check."""
 

@@ -1,0 +1,39 @@
+"""
+Facts about Kubernetes and kube-proxy that the daemon, `check` and `kubectl weaveipam preflight` share.
+
+This module is part of the kubectl plugin's script, so it must run on Python 3.9 without dependencies.
+"""
+
+from __future__ import annotations
+
+EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
+"""The label of the nodes that announce no Service address."""
+HEALTH_PORT = 10256
+"""The default port of kube-proxy's health endpoints."""
+NO_STRICT_ARP = (
+    "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
+    "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
+    "restart kube-proxy."
+)
+NO_POD_CIDR = (
+    "kube-proxy has no pod CIDR, so pods reach the external address of a Service with "
+    "externalTrafficPolicy: Local only from nodes that have one of its endpoints."
+)
+
+
+def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
+    """
+    Returns instructions for changing a setting of kube-proxy.
+
+    Args:
+        flag: The setting as a flag without dashes, such as `cluster-cidr=10.244.0.0/16`.
+        distribution: If empty, the instructions cover the common distributions.
+    """
+    kubeadm = (
+        "With kubeadm: kubectl -n kube-system edit configmap kube-proxy && "
+        "kubectl -n kube-system rollout restart daemonset kube-proxy"
+    )
+    rancher = f"With K3s or RKE2, restart each node's service with --kube-proxy-arg={flag}"
+    talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
+    known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
+    return known.get(distribution, f"{kubeadm}. {rancher}")

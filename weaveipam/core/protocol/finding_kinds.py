@@ -47,7 +47,7 @@ _NAMES = {
     """,
     Kind("network", "warning"): """
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
-        not-probed host-port-conflict
+        not-probed host-port-conflict kube-proxy-without-pod-cidr
     """,
     Kind("kubernetes", "critical"): """
         controller-down service-pending service-unannounced object-unserved daemon-missing key-missing

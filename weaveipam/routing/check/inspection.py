@@ -29,6 +29,7 @@ from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
+from weaveipam.routing.check.local_policy import local_policy_findings
 from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.path_monitor import PathMonitor
@@ -173,6 +174,7 @@ class HostInspector:
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
         reports = [*diagnose(facts), *self._others()]
         reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
+        reports += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
         if self._config.monitor_paths:
             # Other nodes ignore ARP from a remote address, because they have it too.
             local = {key: device for key, device in facts.announced.items() if not choices[key].is_remote}

@@ -36,7 +36,7 @@ Detector: TypeAlias = Prefix | str
 
 _MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
 _SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
-_TABLE = "kube-proxy"
+TABLE = "kube-proxy"
 _NOT_EQUAL, _NETWORK_HEADER = 1, 1
 """`NFT_CMP_NEQ` and `NFT_PAYLOAD_NETWORK_HEADER`."""
 _INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
@@ -79,7 +79,7 @@ def flushed_findings(versions: Iterable[int]) -> Iterator[Report]:
     kube-proxy notices only that its chains were deleted, so it does not restore the rules of an emptied chain
     until its next full synchronization.
     """
-    if any(map(_is_flushed, versions)) and _is_running():
+    if any(map(_is_flushed, versions)) and is_running():
         why = (
             "kube-proxy's rules are missing from the nat table, as after iptables -t nat -F, so neither pods "
             "nor outside clients reach Services through this node. kube-proxy can take an hour to notice. "
@@ -108,12 +108,12 @@ def lacks_rules(version: int) -> bool:
         chains = [iptables.run(version, ["-t", "nat", "-S", "PREROUTING"]) for iptables in in_use()]
         if not any(chains) or any("-j KUBE-SERVICES" in (rules or "") for rules in chains):
             return False
-        return generation() is None or not chain_rules(version, _TABLE, "services")
+        return generation() is None or not chain_rules(version, TABLE, "services")
     except (IptablesError, OSError):
         return False
 
 
-def _is_running() -> bool:
+def is_running() -> bool:
     """Returns whether kube-proxy runs. Its empty chains may be left over after it was replaced."""
     with suppress(OSError), socket.create_connection(("127.0.0.1", HEALTH_PORT), timeout=0.5):
         return True
@@ -203,13 +203,13 @@ def _read_nftables(version: int) -> Detector | None:
     """
     if detector := _find_in_chain(version, "services"):
         return detector
-    with closing(mapped_chains(version, _TABLE, "service-ips")) as chains:
+    with closing(mapped_chains(version, TABLE, "service-ips")) as chains:
         service = next((chain for chain in chains if chain.startswith("service-")), None)
     return _find_in_chain(version, service) if service else None
 
 
 def _find_in_chain(version: int, chain: str) -> Detector | None:
-    for rule in chain_rules(version, _TABLE, chain):
+    for rule in chain_rules(version, TABLE, chain):
         if detector := _parse_rule(version, rule):
             return detector
     return None

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import ast
+import json
 import symtable
 import sys
+import tomllib
 from collections import Counter
 from pathlib import Path
 
+import yaml
+
 ROOT = Path(__file__).resolve().parent.parent
 SCRIPT = ROOT / "weaveipam" / "cli" / "kubectl_plugin.py"
+PRESETS = ROOT / "weaveipam" / "kubectl" / "preflight" / "presets.py"
 ENTRY_POINT = "weaveipam.kubectl.main"
 HEADER = '''\
 #!/usr/bin/env python3
@@ -17,6 +22,26 @@ HEADER = '''\
 
 from __future__ import annotations
 '''
+
+
+def build_presets() -> str:
+    """Returns the text of the module that tells `preflight` the chart's distributions and their pod CIDRs."""
+    deploy = ROOT / "deploy"
+    schema = json.loads((deploy / "helm" / "weaveipam" / "values.schema.json").read_text())
+    default = yaml.safe_load((deploy / "kubernetes" / "config.yaml").read_text())["data"]["config.toml"]
+    lines = [
+        '"""The default pod CIDRs. Do not edit: `make generate` builds this module from deploy/."""\n',
+        f'DEFAULT_CIDR = "{_pod_cidr(default)}"',
+        "PRESET_CIDRS = {",
+    ]
+    for name in filter(None, schema["properties"]["distribution"]["enum"]):
+        config = deploy / "presets" / name.replace("rke2", "k3s") / "config.toml"
+        lines.append(f'    "{name}": "{_pod_cidr(config.read_text())}",')
+    return "\n".join([*lines, "}\n"])
+
+
+def _pod_cidr(config: str) -> str:
+    return ",".join(tomllib.loads(config)["pool"][0]["ranges"])
 
 
 def build() -> str:
@@ -59,4 +84,5 @@ def _collect(module: str, imports: set[str], bodies: dict[str, str]) -> None:
 
 
 if __name__ == "__main__":
+    PRESETS.write_text(build_presets())
     SCRIPT.write_text(build())

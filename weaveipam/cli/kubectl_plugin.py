@@ -3,17 +3,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from collections.abc import Iterator
+from collections.abc import Sequence
 from contextlib import contextmanager
 from contextlib import suppress
 from dataclasses import dataclass
 from dataclasses import field
+from functools import cached_property
+from ipaddress import IPv4Network
+from ipaddress import IPv6Network
+from ipaddress import ip_network
 from pathlib import Path
+from typing import Any
 from typing import IO
 from typing import NamedTuple
+from typing import Union
+import argparse
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -288,6 +298,694 @@ def _responds(invocation: Invocation, pod: Pod) -> bool:
     return False
 
 
+# weaveipam.config.cluster_facts
+
+EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
+"""The label of the nodes that announce no Service address."""
+HEALTH_PORT = 10256
+"""The default port of kube-proxy's health endpoints."""
+NO_STRICT_ARP = (
+    "kube-proxy runs in IPVS mode without strictARP, so every node answers ARP for the addresses of "
+    "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
+    "restart kube-proxy."
+)
+NO_POD_CIDR = (
+    "kube-proxy has no pod CIDR, so pods reach the external address of a Service with "
+    "externalTrafficPolicy: Local only from nodes that have one of its endpoints."
+)
+
+
+def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
+    """
+    Returns instructions for changing a setting of kube-proxy.
+
+    Args:
+        flag: The setting as a flag without dashes, such as `cluster-cidr=10.244.0.0/16`.
+        distribution: If empty, the instructions cover the common distributions.
+    """
+    kubeadm = (
+        "With kubeadm: kubectl -n kube-system edit configmap kube-proxy && "
+        "kubectl -n kube-system rollout restart daemonset kube-proxy"
+    )
+    rancher = f"With K3s or RKE2, restart each node's service with --kube-proxy-arg={flag}"
+    talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
+    known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
+    return known.get(distribution, f"{kubeadm}. {rancher}")
+
+
+# weaveipam.kubectl.preflight.presets
+
+DEFAULT_CIDR = "10.32.0.0/13"
+PRESET_CIDRS = {
+    "k3s": "10.42.0.0/16",
+    "rke2": "10.42.0.0/16",
+    "talos": "10.244.0.0/16",
+    "microk8s": "10.1.0.0/16",
+    "openshift": "10.128.0.0/14",
+}
+
+
+# weaveipam.kubectl.preflight.reader
+
+Object = dict[str, Any]
+
+
+class Reader:
+    """Gets objects with the user's credentials, from kube-system unless told otherwise."""
+
+    def __init__(self, invocation: Invocation) -> None:
+        self._kubectl = Invocation(kubectl_options=["--request-timeout=60s", *invocation.kubectl_options])
+        self.forbidden: list[str] = []
+        """The resources that the user may not read."""
+
+    def get(self, resource: str, *options: str) -> Object:
+        """
+        Returns the object `KIND/NAME`, or an empty one if it is forbidden or does not exist.
+
+        Raises:
+            PluginError: kubectl failed for another reason.
+        """
+        command = self._kubectl.kubectl("get", resource, *options, "--ignore-not-found", "--output=json")
+        result = capture(command, stderr=subprocess.PIPE)
+        if result.returncode == 0:
+            return dict(json.loads(result.stdout or "{}"))
+        error = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        if "(Forbidden)" in error:
+            self.forbidden.append(resource)
+        elif "doesn't have a resource type" not in error:
+            raise PluginError(f"kubectl cannot get {resource}: {error}", EXIT_UNREACHABLE)
+        return {}
+
+    def items(self, kind: str, *options: str) -> list[Object]:
+        """Returns the objects of a kind. It handles errors like `get`."""
+        return list(self.get(kind, *options).get("items", ()))
+
+    def config_map(self, name: str) -> dict[str, str]:
+        """Returns the data of a ConfigMap. It handles errors like `get`."""
+        return dict(self.get(f"configmap/{name}").get("data", {}))
+
+
+def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
+    """Returns the values of each long flag, by its name without dashes. A switch has the value `true`."""
+    flags: dict[str, list[str]] = {}
+    for argument, following in zip(arguments, [*arguments[1:], "--"]):
+        if argument.startswith("--"):
+            name, equals, value = argument[2:].partition("=")
+            if not equals:
+                value = "true" if following.startswith("-") else following
+            flags.setdefault(name, []).append(value)
+    return flags
+
+
+def container_flags(container: Object) -> dict[str, str]:
+    """Returns the last value of each flag of a container, even if a shell starts its program."""
+    words = " ".join([*container.get("command", ()), *container.get("args", ())]).split()
+    return {name: values[-1] for name, values in parse_flags(words).items()}
+
+
+def scalar_in(document: str, key: str) -> str:
+    """Returns the value of a unique key at any depth of a YAML or JSON document, or an empty string."""
+    pattern = rf"""\b{key}"?:[ \t]*["']?([\w.:/]+(?:, ?[\w.:/]+/\d+)*)"""
+    match = re.search(pattern, re.sub(r"#.*", "", document))
+    return match[1] if match and match[1] != "null" else ""
+
+
+# weaveipam.kubectl.preflight.cluster
+
+Cidr = Union[IPv4Network, IPv6Network]
+
+NODE_MARKS = {
+    "k3s": "k3s.io/node-args",
+    "rke2": "rke2.io/node-args",
+    "microk8s": "microk8s.io/cluster",
+    "openshift": "node.openshift.io/os_id",
+    "talos": "Talos",
+}
+"""The label, annotation or operating system that identifies the Nodes of each distribution."""
+POD_NETWORKS = {
+    "Canal": "canal",
+    "Cilium": "cilium-agent",
+    "Calico": "calico-node",
+    "Flannel": "kube-flannel",
+    "Weave Net": "weave-kube",
+    "OVN-Kubernetes": "ovnkube-node",
+}
+"""A word in the DaemonSet of each pod network. Canal comes first, because it contains two of the others."""
+UNRECOGNIZED = "an unrecognized product"
+_PROXY_KEYS = {
+    "proxy-mode": "mode",
+    "cluster-cidr": "clusterCIDR",
+    "detect-local-mode": "detectLocalMode",
+    "ipvs-strict-arp": "strictARP",
+}
+"""The key in kube-proxy's configuration file, by flag."""
+
+
+class KubeProxy(NamedTuple):
+    """The settings of kube-proxy."""
+
+    mode: str
+    cidrs: list[Cidr]
+    detect_local_mode: str
+    has_strict_arp: bool
+
+
+class Cluster:
+    """The facts about a cluster. Each is read on first use, and is empty if it cannot be determined."""
+
+    def __init__(self, reader: Reader) -> None:
+        self.reader = reader
+
+    @cached_property
+    def nodes(self) -> list[Object]:
+        """The Nodes on which weaveipam can run, starting with the control plane."""
+        nodes = self.reader.items("nodes", "--selector=kubernetes.io/os!=windows")
+        return sorted(nodes, key=lambda node: "node-role.kubernetes.io/control-plane" not in _marks(node))
+
+    @cached_property
+    def excluded_nodes(self) -> list[Object]:
+        """The Nodes whose label keeps them from announcing Services."""
+        return [node for node in self.nodes if EXCLUDED in node["metadata"].get("labels", {})]
+
+    @cached_property
+    def distribution(self) -> str:
+        """`kubeadm`, or a name that the chart accepts as its `distribution`."""
+        marks = {mark for node in self.nodes for mark in _marks(node)}
+        for name, mark in NODE_MARKS.items():
+            if mark in marks:
+                return name
+        return "kubeadm" if self._kubeadm_config else ""
+
+    @cached_property
+    def _kubeadm_config(self) -> str:
+        return self.reader.config_map("kubeadm-config").get("ClusterConfiguration", "")
+
+    @cached_property
+    def _server_flags(self) -> dict[str, list[str]]:
+        for node in self.nodes:
+            text = node["metadata"].get("annotations", {}).get(f"{self.distribution}.io/node-args", "")
+            with suppress(ValueError):
+                if "server" in (arguments := json.loads(text)):
+                    return parse_flags(arguments)
+        return {}
+
+    def server_flag(self, name: str) -> str:
+        """Returns the comma-separated values of a K3s or RKE2 server's flag or configuration key."""
+        return ",".join(self._server_flags.get(name, ()))
+
+    @cached_property
+    def _workloads(self) -> list[tuple[str, Object]]:
+        """The names and pod specs of all DaemonSets, and of the static pods on one control plane node."""
+        on_node = [f"--field-selector=spec.nodeName={node['metadata']['name']}" for node in self.nodes[:1]]
+        daemon_sets = self.reader.items("daemonsets", "--all-namespaces")
+        return [(item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in daemon_sets] + [
+            ("", pod["spec"])
+            for pod in self.reader.items("pods", *on_node)
+            if "kubernetes.io/config.mirror" in pod["metadata"].get("annotations", {})
+        ]
+
+    def runs(self, word: str) -> bool:
+        """Returns whether a word is in the name of a DaemonSet, or of a system container or its image."""
+        return any(
+            re.search(rf"\b{word}\b", f"{name} {container['name']} {container.get('image')}")
+            for name, spec in self._workloads
+            for container in spec["containers"]
+        )
+
+    def _containers(self, name: str) -> Iterator[tuple[Object, Object]]:
+        """Yields each system container of this name, with its pod spec."""
+        for _, spec in self._workloads:
+            yield from ((container, spec) for container in spec["containers"] if container["name"] == name)
+
+    def flag(self, container: str, name: str) -> str:
+        """Returns the value of a flag of a system container."""
+        return next((container_flags(found).get(name, "") for found, _ in self._containers(container)), "")
+
+    @cached_property
+    def installation(self) -> Object:
+        """The Deployment of weaveipam's controller."""
+        return self.reader.get("deployment/weaveipam-controller")
+
+    @cached_property
+    def release(self) -> tuple[str, str]:
+        """The name and namespace of weaveipam's Helm release."""
+        notes = self.installation.get("metadata", {}).get("annotations", {})
+        return notes.get("meta.helm.sh/release-name", ""), notes.get("meta.helm.sh/release-namespace", "")
+
+    @cached_property
+    def has_built_in_flannel(self) -> bool:
+        """Whether K3s runs Flannel in its own process."""
+        return self.distribution == "k3s" and not self.server_flag("flannel-backend").endswith("none")
+
+    @cached_property
+    def pod_network(self) -> str:
+        """The name of the pod network."""
+        if self.installation:
+            spec = self.installation["spec"]["template"]["spec"]
+            if spec.get("hostNetwork") and "no-pod-network" not in container_flags(spec["containers"][0]):
+                return "weaveipam"
+        for name, word in POD_NETWORKS.items():
+            if self.runs(word):
+                return name
+        if self.has_built_in_flannel:
+            return "Flannel"
+        # A kubelet becomes ready only when the node has a CNI configuration.
+        conditions = (entry for node in self.nodes for entry in node["status"].get("conditions", ()))
+        is_ready = any((entry["type"], entry["status"]) == ("Ready", "True") for entry in conditions)
+        return UNRECOGNIZED if is_ready else ""
+
+    @cached_property
+    def pod_cidrs(self) -> list[Cidr]:
+        """The cluster's pod CIDRs. kube-proxy's come last, because they may be wider."""
+        if self.distribution == "openshift":
+            spec = self.reader.get("networks.config.openshift.io/cluster").get("spec", {})
+            return parse_cidrs(",".join(entry["cidr"] for entry in spec.get("clusterNetwork", ())))
+        if self.distribution in {"k3s", "rke2"}:
+            return parse_cidrs(self.server_flag("cluster-cidr") or PRESET_CIDRS[self.distribution])
+        text = self.flag("kube-controller-manager", "cluster-cidr")
+        cidrs = parse_cidrs(text or scalar_in(self._kubeadm_config, "podSubnet"))
+        return cidrs or (self.proxy.cidrs if self.proxy else [])
+
+    @cached_property
+    def service_cidrs(self) -> list[Cidr]:
+        """The CIDRs of cluster IPs. The ServiceCIDR API needs Kubernetes 1.33."""
+        items = self.reader.items("servicecidrs.networking.k8s.io")
+        return parse_cidrs(
+            ",".join(cidr for item in items for cidr in item["spec"]["cidrs"])
+            or self.flag("kube-apiserver", "service-cluster-ip-range")
+            or self.server_flag("service-cidr")
+            or scalar_in(self._kubeadm_config, "serviceSubnet")
+        )
+
+    @cached_property
+    def proxy(self) -> KubeProxy | None:
+        """The settings of kube-proxy, or None if it does not run or the API server does not show them."""
+        if (flags := self._read_proxy_flags()) is None:
+            return None
+        return KubeProxy(
+            flags.get("proxy-mode") or "iptables",
+            parse_cidrs(flags.get("cluster-cidr", "")),
+            flags.get("detect-local-mode") or "ClusterCIDR",
+            flags.get("ipvs-strict-arp") == "true",
+        )
+
+    def _read_proxy_flags(self) -> dict[str, str] | None:
+        for container, spec in self._containers("kube-proxy"):
+            flags = container_flags(container)
+            if "config" not in flags:
+                return flags
+            file = flags["config"].rpartition("/")[2]
+            names = (
+                volume["configMap"]["name"] for volume in spec.get("volumes", ()) if "configMap" in volume
+            )
+            for name in names:
+                if document := self.reader.config_map(name).get(file):
+                    return {flag: scalar_in(document, key) for flag, key in _PROXY_KEYS.items()}
+        if self.distribution != "k3s" or self.server_flag("disable-kube-proxy") == "true":
+            return None
+        # An argument for the embedded kube-proxy that has dashes of its own looks like a flag of the server.
+        flags = {flag: self.server_flag(flag) for flag in _PROXY_KEYS}
+        flags["cluster-cidr"] = join_cidrs(self.pod_cidrs)
+        flags |= container_flags(
+            {"args": [f"--{text}" for text in self._server_flags.get("kube-proxy-arg", ())]}
+        )
+        return None if "config" in flags else flags
+
+    @cached_property
+    def cilium_config(self) -> dict[str, str]:
+        """The settings of Cilium."""
+        return self.reader.config_map("cilium-config") if self.pod_network == "Cilium" else {}
+
+    @cached_property
+    def load_balancers(self) -> list[str]:
+        """The names of the other products that serve LoadBalancer Services."""
+        is_bundled = self.distribution == "k3s" and "servicelb" not in self.server_flag("disable")
+        kube_vip = [entry for found, _ in self._containers("kube-vip") for entry in found.get("env", ())]
+        has_lb_ipam = self.pod_network == "Cilium" and self.cilium_config.get("enable-lb-ipam") != "false"
+        products = {
+            "MetalLB": self.runs("metallb"),
+            "PureLB": self.runs("lbnodeagent"),
+            "kube-vip": {"name": "svc_enable", "value": "true"} in kube_vip,
+            "ServiceLB": is_bundled or self.server_flag("enable-servicelb") == "true" or self.runs("svclb"),
+            "Cilium's LB-IPAM": has_lb_ipam
+            and bool(self.reader.items("ciliumloadbalancerippools.cilium.io")),
+        }
+        names = [name for name, is_present in products.items() if is_present]
+        if names or self.installation:
+            return names
+        services = self.reader.items("services", "--all-namespaces")
+        return [UNRECOGNIZED] if any(item["status"].get("loadBalancer") for item in services) else []
+
+
+def _marks(node: Object) -> set[str]:
+    metadata, system = node["metadata"], node["status"]["nodeInfo"]["osImage"].partition(" ")[0]
+    return {*metadata.get("labels", ()), *metadata.get("annotations", ()), system}
+
+
+def parse_cidrs(text: str) -> list[Cidr]:
+    """Returns the distinct CIDRs or addresses in a comma-separated list, and skips anything else."""
+    cidrs = []
+    for part in text.split(","):
+        with suppress(ValueError):
+            cidrs.append(ip_network(part.strip(), strict=False))
+    return list(dict.fromkeys(cidrs))
+
+
+def join_cidrs(cidrs: list[Cidr]) -> str:
+    """Returns CIDRs as a comma-separated list."""
+    return ",".join(map(str, cidrs))
+
+
+# weaveipam.kubectl.preflight.rules
+
+FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
+"""The section of the Helm values for each feature."""
+MIGRATIONS = {
+    "MetalLB": "Migrate from MetalLB",
+    "PureLB": "Migrate from PureLB",
+    "kube-vip": "Migrate from kube-vip",
+    "ServiceLB": "Replace ServiceLB on K3s",
+    "Cilium's LB-IPAM": "Migrate from Cilium's LB-IPAM",
+    UNRECOGNIZED: "Another controller overwrites the address",
+}
+"""The heading in the manual for each other load balancer."""
+
+
+@dataclass
+class Plan:
+    """What the user wants to install, and what the rules conclude."""
+
+    features: list[str]
+    pod_cidrs: list[Cidr]
+    """The CIDRs of a new pod network: the user's choice, or else that of `_choose_pod_cidrs`."""
+    values: dict[str, object] = field(default_factory=dict)
+    """The Helm values, by dotted name."""
+    changes: list[str] = field(default_factory=list)
+    """What the user must change before the installation."""
+    notes: list[str] = field(default_factory=list)
+    has_command: bool = True
+
+    def refuse(self, change: str) -> None:
+        """Records a change without which no Helm command is safe."""
+        self.changes.append(change)
+        self.has_command = False
+
+
+def _enable_features(cluster: Cluster, plan: Plan) -> None:
+    if not cluster.installation:
+        plan.values["podNetwork.enabled"] = False
+        if cluster.distribution in PRESET_CIDRS:
+            plan.values["distribution"] = cluster.distribution
+        if cluster.pod_network == "Weave Net":
+            plan.values |= {"ports.gossip": 7783, "ports.http": 7784}
+            plan.notes.append("Weave Net uses the default gossip port, so open 7783 (TCP and UDP) instead.")
+    elif all(cluster.release):
+        plan.notes.append("weaveipam is already installed, so these values only add to those of its release.")
+    else:
+        plan.notes.append(
+            "weaveipam is already installed, but not as a Helm release. Enable the features where you keep "
+            'its values or manifests, or first follow "From kubectl to Helm" in the manual.'
+        )
+    plan.values |= {f"{FEATURES[feature]}.enabled": True for feature in plan.features}
+
+
+def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
+    if cluster.nodes and not cluster.pod_network and "pod-network" not in plan.features:
+        plan.changes.append("The cluster has no pod network. Install one, or add the feature pod-network.")
+
+
+def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
+    if cluster.pod_network:
+        plan.pod_cidrs = []
+        plan.refuse(
+            f"The cluster already has a pod network: {cluster.pod_network}. To keep it, omit the feature "
+            'pod-network. To replace Flannel, Calico or Weave Net, follow "Live migration of the pod '
+            'network" in the manual. For a new cluster, see "Kubernetes distributions".'
+        )
+        return
+    plan.pod_cidrs = plan.pod_cidrs or cluster.pod_cidrs
+    if "nodes" in cluster.reader.forbidden:
+        plan.refuse("Get permission to list Nodes, which show whether the cluster has a pod network.")
+    elif not plan.pod_cidrs and cluster.reader.forbidden:
+        plan.refuse("The pod CIDR could not be read. Specify it with --pod-cidr.")
+    elif not plan.pod_cidrs:
+        default = PRESET_CIDRS.get(cluster.distribution, DEFAULT_CIDR)
+        plan.pod_cidrs = parse_cidrs(default)
+        plan.notes.append(f"No pod CIDR was found, so pods get {default}. To choose another, use --pod-cidr.")
+    plan.values["podNetwork.ranges"] = [str(cidr) for cidr in plan.pod_cidrs]
+
+
+def _avoid_overlaps(cluster: Cluster, plan: Plan) -> None:
+    used = {cidr: f"the Service CIDR {cidr}" for cidr in cluster.service_cidrs}
+    for node in cluster.nodes:
+        for entry in node["status"].get("addresses", ()):
+            owner = f"the address {entry['address']} of node {node['metadata']['name']}"
+            used |= dict.fromkeys(parse_cidrs(entry["address"]), owner)
+    for pods in plan.pod_cidrs:
+        if users := [user for cidr, user in used.items() if cidr[0] in pods or pods[0] in cidr]:
+            plan.refuse(f"The pod CIDR {pods} overlaps {users[0]}. Choose another one with --pod-cidr.")
+
+
+def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
+    if cluster.distribution == "k3s" and cluster.server_flag("disable-network-policy") != "true":
+        plan.changes.append(
+            "K3s runs its own policy controller. Start its servers with --disable-network-policy."
+        )
+    if cluster.distribution == "microk8s":
+        plan.changes.append(
+            "MicroK8s would restart all containers whenever a pod starts. Unless you already have, run this "
+            "as root on every host: touch /var/snap/microk8s/current/var/lock/no-cert-reissue"
+        )
+
+
+def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
+    if not (proxy := cluster.proxy) or not plan.has_command:
+        return
+    wanted = join_cidrs(plan.pod_cidrs or cluster.pod_cidrs) or "POD_CIDR"
+    how = how_to_configure_proxy(f"cluster-cidr={wanted}", cluster.distribution)
+    known = proxy.cidrs if proxy.detect_local_mode == "ClusterCIDR" else []
+    if proxy.detect_local_mode == "ClusterCIDR" and not known:
+        if proxy.mode != "ipvs":  # IPVS falls back to the endpoints on other nodes
+            advice = plan.changes if plan.pod_cidrs else plan.notes
+            advice.append(f"{NO_POD_CIDR} Set its clusterCIDR to {wanted}. {how}")
+    elif not all(any(pods[0] in cidr and pods[-1] in cidr for cidr in known) for pods in plan.pod_cidrs):
+        plan.changes.append(
+            f"kube-proxy recognizes pods by {join_cidrs(known) or proxy.detect_local_mode}, and masquerades "
+            f"all other clients of Services. Set its detectLocalMode to ClusterCIDR, and its clusterCIDR to "
+            f"{wanted}. {how}"
+        )
+
+
+def _find_proxy(cluster: Cluster, plan: Plan) -> None:
+    if cluster.cilium_config.get("kube-proxy-replacement") in {"true", "strict"}:
+        plan.notes.append(
+            "Cilium replaces kube-proxy. Keep node addresses out of your pools, because Cilium can cut such "
+            'a node off, and read "Run beside Cilium" in the manual.'
+        )
+    elif not cluster.proxy:
+        plan.notes.append(
+            "The settings of kube-proxy were not found. Make sure that kube-proxy or a replacement runs, "
+            "that its clusterCIDR is the pod CIDR, and that it has strictARP in IPVS mode."
+        )
+
+
+def _require_strict_arp(cluster: Cluster, plan: Plan) -> None:
+    if cluster.proxy and cluster.proxy.mode == "ipvs" and not cluster.proxy.has_strict_arp:
+        how = how_to_configure_proxy("ipvs-strict-arp=true", cluster.distribution)
+        plan.changes.append(f"{NO_STRICT_ARP} {how}")
+
+
+def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
+    are_all_excluded = 0 < len(cluster.nodes) == len(cluster.excluded_nodes)
+    if are_all_excluded or cluster.flag("speaker", "ignore-exclude-lb") == "true":
+        plan.values["services.announceFromControlPlane"] = True
+
+
+def _check_kernels(cluster: Cluster, plan: Plan) -> None:
+    for node in cluster.nodes:
+        version = node["status"]["nodeInfo"]["kernelVersion"]
+        if version and [int(number) for number in re.findall(r"\d+", version)] < [5, 4]:
+            plan.notes.append(
+                f"Node {node['metadata']['name']} has Linux {version}, but layer2 mode needs 5.4. Use "
+                '`services: local`, and follow "Prepare nodes for local and remote mode" in the manual.'
+            )
+            return
+
+
+def _name_migrations(cluster: Cluster, plan: Plan) -> None:
+    plan.notes += [
+        f"LoadBalancer Services are served by {name}. These values add no pool, so they change no address. "
+        f'Before you create a pool, follow "{MIGRATIONS[name]}" in the manual.'
+        for name in cluster.load_balancers
+    ]
+
+
+def _fit_multus(cluster: Cluster, plan: Plan) -> None:
+    if cluster.has_built_in_flannel:
+        data_dir = cluster.server_flag("data-dir") or "/var/lib/rancher/k3s"
+        plan.values["podNetwork.cniBinDir"] = f"{data_dir}/data/cni"
+    if not cluster.runs("multus"):
+        plan.notes.append("Multus was not found. Secondary networks need it.")
+    if cluster.runs("whereabouts"):
+        plan.notes.append(
+            'whereabouts keeps its networks until you follow "Migrate from whereabouts" in the manual.'
+        )
+
+
+RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
+    (_require_pod_network, {"services", "secondary-networks"}),
+    (_choose_pod_cidrs, {"pod-network"}),
+    (_avoid_overlaps, {"pod-network"}),
+    (_prepare_distribution, {"pod-network"}),
+    (_find_proxy, {"pod-network", "services"}),
+    (_match_proxy_to_pods, {"pod-network", "services"}),
+    (_require_strict_arp, {"services"}),
+    (_choose_announcers, {"services"}),
+    (_check_kernels, {"services"}),
+    (_name_migrations, {"services"}),
+    (_fit_multus, {"secondary-networks"}),
+)
+"""The rules in the order in which they run, each with the features that need it."""
+
+
+def make_plan(cluster: Cluster, features: list[str], pod_cidrs: list[Cidr]) -> Plan:
+    """Applies the rules for these features. A pod network that weaveipam already provides stays as it is."""
+    plan, checked = Plan(features, pod_cidrs), set(features)
+    _enable_features(cluster, plan)
+    if cluster.pod_network == "weaveipam":
+        checked.discard("pod-network")
+        if pod_cidrs:
+            plan.refuse('--pod-cidr is only for a new pod network. See "Manage IP pools" in the manual.')
+    for rule, needed_by in RULES:
+        if needed_by & checked:
+            rule(cluster, plan)
+    return plan
+
+
+# weaveipam.kubectl.preflight.command
+
+EXIT_FINDINGS = 4
+HELM_OPTIONS = {
+    "--kubeconfig": "--kubeconfig",
+    "--context": "--kube-context",
+    "--server": "--kube-apiserver",
+}
+"""Helm's names for the kubectl options that select a cluster. Credentials are never printed."""
+
+
+def preflight(invocation: Invocation) -> int:
+    """Runs `kubectl weaveipam preflight`, and returns its exit status. Raises PluginError or OSError."""
+    at = invocation.positions[0]
+    options = _parse_arguments([*invocation.arguments[:at], *invocation.arguments[at + 1 :]])
+    cluster = Cluster(Reader(invocation))
+    plan = make_plan(cluster, options.features, options.pod_cidr)
+    if not options.image and not cluster.installation and plan.has_command:
+        plan.notes.append("Unless the chart refers to your image or the nodes already have it, add --image.")
+    print(*_report(cluster, plan), "", sep="\n", file=sys.stderr)
+    values = options.image | plan.values
+    if plan.has_command and options.output == "values":
+        print(*_values_file(values), sep="\n")
+    elif plan.has_command:
+        print(*_helm_command(invocation, cluster, options.chart, values), sep=" \\\n  ")
+    return EXIT_FINDINGS if plan.changes or cluster.reader.forbidden else 0
+
+
+def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="kubectl weaveipam preflight",
+        description="Read the cluster, and print the Helm command for these features. Nothing is changed.",
+        epilog="The exit status is 4 if you must change something first, or if something could not be read.",
+        allow_abbrev=False,
+    )
+    add = parser.add_argument
+    add("features", nargs="+", choices=FEATURES, metavar="FEATURE", help=", ".join(FEATURES))
+    add("--image", type=_image_values, default={}, metavar="REPOSITORY[:TAG]", help="the image to install")
+    add("--chart", default="deploy/helm/weaveipam", help="the chart to install (default: %(default)s)")
+    add("--pod-cidr", type=_strict_cidrs, default=[], metavar="CIDR[,CIDR]", help="instead of the cluster's")
+    add(
+        "-o", "--output", choices=("command", "values"), help="print a command (the default) or a values file"
+    )
+    options = parser.parse_intermixed_args(arguments)
+    if options.pod_cidr and "pod-network" not in options.features:
+        parser.error("--pod-cidr needs the feature pod-network")
+    return options
+
+
+def _image_values(text: str) -> dict[str, str]:
+    match = re.fullmatch(r"(?P<repository>(?:[\w.:-]+/)*[\w.-]+)(?::(?P<tag>[\w.-]+))?", text)
+    if not match:
+        raise argparse.ArgumentTypeError(f"{text!r} does not have the form REPOSITORY[:TAG]")
+    return {f"image.{name}": value for name, value in match.groupdict().items() if value}
+
+
+def _strict_cidrs(text: str) -> list[Cidr]:
+    try:
+        cidrs = [ip_network(part) for part in text.split(",")]
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+    if any(cidr.num_addresses == 1 for cidr in cidrs):
+        raise argparse.ArgumentTypeError(f"{text} has a single address. Write a CIDR, such as 10.244.0.0/16")
+    return cidrs
+
+
+def _report(cluster: Cluster, plan: Plan) -> Iterator[str]:
+    facts = {
+        "Distribution": cluster.distribution,
+        "Pod network": cluster.pod_network,
+        "Pod CIDR": join_cidrs(cluster.pod_cidrs),
+        "Service CIDR": join_cidrs(cluster.service_cidrs),
+        "kube-proxy": cluster.proxy.mode if cluster.proxy else "",
+    }
+    if "services" in plan.features:
+        excluded = f"{len(cluster.excluded_nodes)} of {len(cluster.nodes)}"
+        facts["Excluded nodes"] = excluded if cluster.nodes else ""
+        facts["Load balancers"] = ", ".join(cluster.load_balancers)
+    missing = "unknown" if cluster.reader.forbidden else "not found"
+    yield from (f"{name + ':':16}{value or missing}" for name, value in facts.items())
+    for heading, entries in (
+        ("The result may be wrong, because you have no permission to read", cluster.reader.forbidden),
+        ("Change first", plan.changes),
+        ("Notes", plan.notes),
+    ):
+        if entries:
+            yield f"\n{heading}:"
+            yield from (f"- {entry}" for entry in entries)
+
+
+def _helm_command(
+    invocation: Invocation, cluster: Cluster, chart: str, values: dict[str, object]
+) -> Iterator[str]:
+    """Yields the lines of the command. `install` and `upgrade` both fail if the other one was needed."""
+    release, namespace = cluster.release
+    words = [release or "weaveipam", chart, "-n", namespace or "kube-system"]
+    for name, _, target in (option.partition("=") for option in invocation.kubectl_options):
+        if name in HELM_OPTIONS:
+            words += [HELM_OPTIONS[name], target]
+    if cluster.installation:
+        yield f"helm upgrade {shlex.join(words)} --reset-then-reuse-values"
+    else:
+        yield f"helm install {shlex.join(words)}"
+    for name, value in values.items():
+        if isinstance(value, list):
+            text = "{" + ",".join(value) + "}"
+        elif isinstance(value, str):
+            text = re.sub(r"[\\,{]", r"\\\g<0>", value)
+        else:
+            text = json.dumps(value)
+        yield shlex.join(["--set-string" if name == "image.tag" else "--set", f"{name}={text}"])
+
+
+def _values_file(values: dict[str, object]) -> Iterator[str]:
+    """Yields the lines of a YAML file. No name has more than two levels."""
+    previous = ""
+    for name, value in sorted(values.items()):
+        section, _, key = name.rpartition(".")
+        if section and section != previous:
+            yield f"{section}:"
+        previous = section
+        yield f"{'  ' if section else ''}{key}: {json.dumps(value)}"
+
+
 # weaveipam.kubectl.ui
 
 _UI_SCRIPT = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
@@ -349,6 +1047,7 @@ The other global options of kubectl also work, such as --as and --request-timeou
 To list them: kubectl options
 
 These commands use your workstation:
+  preflight FEATURE...   Read the cluster, and print the command that installs weaveipam.
   ui [--port N]          Open the web UI in your browser.
   backup [FILE]          Write a backup to FILE.
   backup restore FILE    Restore the backup in FILE.
@@ -399,6 +1098,8 @@ def main() -> int:
         if invocation.arguments in ([], ["-h"], ["--help"]):
             print(HELP, end="")
             return 0
+        if invocation.words[:1] == ["preflight"]:
+            return preflight(invocation)
         return run(invocation)
     except PluginError as error:
         note(str(error))

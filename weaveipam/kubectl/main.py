@@ -19,6 +19,7 @@ from weaveipam.kubectl.invocation import (
     parse,
 )
 from weaveipam.kubectl.pods import choose_pod
+from weaveipam.kubectl.preflight.command import preflight
 from weaveipam.kubectl.ui import open_ui
 
 HELP = """\
@@ -38,6 +39,7 @@ The other global options of kubectl also work, such as --as and --request-timeou
 To list them: kubectl options
 
 These commands use your workstation:
+  preflight FEATURE...   Read the cluster, and print the command that installs weaveipam.
   ui [--port N]          Open the web UI in your browser.
   backup [FILE]          Write a backup to FILE.
   backup restore FILE    Restore the backup in FILE.
@@ -88,6 +90,8 @@ def main() -> int:
         if invocation.arguments in ([], ["-h"], ["--help"]):
             print(HELP, end="")
             return 0
+        if invocation.words[:1] == ["preflight"]:
+            return preflight(invocation)
         return run(invocation)
     except PluginError as error:
         note(str(error))

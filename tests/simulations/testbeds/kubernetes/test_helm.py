@@ -378,9 +378,8 @@ def test_the_previous_release_is_adopted(user: User) -> None:
         user.run(sections()["Upgrade"][0])
         user.run("helm uninstall weaveipam -n kube-system")
         user.run("kubectl -n kube-system wait --for=delete pod --all --timeout=4m")
-        user.run(
-            sections()["Install"][0].replace("\n", " --set-file podNetwork.config=config.toml\n", 1) + ROLLOUT
-        )
+        install = sections()["Install"][0].partition("\\\n")[0]
+        user.run(f"{install} --set-file podNetwork.config=config.toml\n{ROLLOUT}")
     assert (before, sealed) == (belongings(user), key(user))
     assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
     user.repeat(f"{WEAVEIPAM} check --all")

@@ -175,7 +175,7 @@ def churn(user: User, networks: str) -> Iterator[None]:
 
 def follow_the_guide(user: User) -> None:
     """Installs weaveipam, and creates the guide's network and pods."""
-    install, _ = STEPS["Install weaveipam"]
+    (install,) = STEPS["Install weaveipam"]
     user.run(install)
     network, clients, *_ = re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)
     (user.checkout / "storage.yaml").write_text(network)

@@ -1,0 +1,329 @@
+"""`preflight` reads a real API server, and the real Helm renders what it prints."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+import sys
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer
+from simulations.testbeds.kubernetes.programs import find
+from support.chart import ROOT, needs_helm
+from support.kubernetes_page import Kubectl, sections
+from weaveipam.cli import kubectl_plugin
+from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.kubectl.preflight.reader import Object, scalar_in
+from weaveipam.kubectl.preflight.rules import MIGRATIONS
+
+IMAGE = "--image registry.example.org/weaveipam"
+KUBEADM = """
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {{advertiseAddress: 192.0.2.1}}
+nodeRegistration: {{name: a, criSocket: "unix://{directory}/unused.sock"}}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: {version}
+certificatesDir: {directory}
+networking: {{podSubnet: "{pods}"}}
+---
+apiVersion: kubeproxy.config.k8s.io/v1alpha1
+kind: KubeProxyConfiguration
+mode: "{mode}"
+"""
+
+
+class Operator(Kubectl):
+    """A user with the plugin's script, kubectl and Helm."""
+
+    def create(self, *items: Object) -> None:
+        """Creates objects in kube-system."""
+        text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+        self.run(f"kubectl -n kube-system create --validate=false -f - <<< {shlex.quote(text)}")
+
+    def init(self, pods: str, mode: str = "") -> None:
+        """Lets the real kubeadm write its ConfigMaps and kube-proxy."""
+        version = self.run("kubeadm version -o short")
+        config = KUBEADM.format(directory=self.checkout, version=version, pods=pods, mode=mode)
+        (self.checkout / "kubeadm.yaml").write_text(config)
+        self.run("kubectl config view --flatten > admin.conf")  # kubeadm resolves no relative paths
+        for phase in ("upload-config kubeadm", "addon kube-proxy"):
+            self.run(f"kubeadm init phase {phase} --config kubeadm.yaml --kubeconfig admin.conf")
+
+    def preflight(self, arguments: str, status: int = 0) -> tuple[str, str]:
+        """The standard output and the report of a run with this exit status."""
+        command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, "preflight", *shlex.split(arguments)]
+        done = subprocess.run(command, env=self.environ, capture_output=True, text=True, check=False)
+        assert status == done.returncode, done.stderr
+        return done.stdout, done.stderr
+
+    def render(self, command: str) -> str:
+        """The manifests of an install command."""
+        return self.run(command.replace("helm install", "helm template", 1))
+
+
+@pytest.fixture(scope="module")
+def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
+    """An API server that admits kube-proxy's privileged container, like that of kubeadm."""
+    if missing := [name for name in (*PROGRAMS, "kubeadm") if not find(name)]:
+        pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
+    with ApiServer(tmp_path_factory.mktemp("kubernetes"), flags=["--allow-privileged"]) as running:
+        yield running
+
+
+@pytest.fixture
+def user(any_kubeconfig: Path, tmp_path: Path) -> Iterator[Operator]:
+    """The administrator of an empty cluster."""
+    (tmp_path / "deploy").symlink_to(ROOT / "deploy")
+    operator = Operator(any_kubeconfig, tmp_path, "helm", "kubeadm")
+    yield operator
+    operator.run("kubectl -n kube-system delete node,ds,deploy,pod,cm,svc --all --force --wait=false")
+
+
+def node(system: str = "Debian", kernel: str = "6.1.0-18", *, ready: bool = False, **metadata: Any) -> Object:
+    """The Node `a`."""
+    status = {
+        "nodeInfo": {"osImage": system, "kernelVersion": kernel},
+        "conditions": [{"type": "Ready", "status": str(ready)}],
+        "addresses": [{"type": "InternalIP", "address": "192.0.2.1"}, {"type": "Hostname", "address": "a"}],
+    }
+    return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a", **metadata}, "status": status}
+
+
+def server(program: str, arguments: str = "") -> Object:
+    """The Node of a K3s or RKE2 server, which splits each flag from its value."""
+    return node(annotations={f"{program}.io/node-args": json.dumps(["server", *arguments.split()])})
+
+
+def daemon_set(name: str, image: str = "image", config_map: str = "", **container: Any) -> Object:
+    """A DaemonSet with one container of the same name."""
+    volumes = [{"name": "config", "configMap": {"name": config_map}}] if config_map else []
+    pod = {"containers": [{"name": name, "image": image, **container}], "volumes": volumes}
+    template = {"metadata": {"labels": {"app": name}}, "spec": pod}
+    spec = {"selector": {"matchLabels": {"app": name}}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": name}, "spec": spec}
+
+
+def static_pod(name: str, **container: Any) -> Object:
+    """The mirror of a static pod on the Node `a`."""
+    metadata = {"name": f"{name}-a", "annotations": {"kubernetes.io/config.mirror": "1"}}
+    spec = {"nodeName": "a", "containers": [{"name": name, "image": "image", **container}]}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+def config_map(name: str, data: dict[str, str]) -> Object:
+    """A ConfigMap."""
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}
+
+
+def config_in(manifests: str) -> Object:
+    """The daemons' configuration in rendered manifests."""
+    (text,) = (part for part in manifests.split("\n---\n") if "\n  config.toml:" in part)
+    return tomllib.loads(yaml.safe_load(text)["data"]["config.toml"])
+
+
+@needs_helm
+@pytest.mark.slow
+def test_the_command_and_the_values_fit_a_kubeadm_cluster(user: Operator) -> None:
+    """Both outputs install kubeadm's pod CIDR, and let a lone control plane node announce Services."""
+    user.init("10.244.0.0/16")
+    user.create(node(labels={EXCLUDED: ""}))
+    arguments = "pod-network services --image localhost:5000/weaveipam:10 --context test"
+
+    command, report = user.preflight(arguments)
+    (user.checkout / "values.yaml").write_text(user.preflight(f"{arguments} -o values")[0])
+
+    manifests = user.render(command)
+    assert manifests == user.run(
+        "helm template weaveipam deploy/helm/weaveipam -n kube-system -f values.yaml"
+    )
+    assert [["10.244.0.0/16"]] == [pool["ranges"] for pool in config_in(manifests)["pool"]]
+    assert config_in(manifests)["routes"]["ignore_exclude_label"]
+    assert "localhost:5000/weaveipam:10" in manifests
+    assert "--kube-context test" in command
+    assert {"kubeadm", "iptables", "10.96.0.0/16,fd00:96::/112"} <= {*report.split()}
+
+
+@needs_helm
+@pytest.mark.nightly
+def test_what_must_change_first(user: Operator) -> None:
+    """Wrong settings of kube-proxy are reported, and there is no command if it would break the network."""
+    user.init("")
+    user.create(node())
+    assert "Set its clusterCIDR to 10.32.0.0/13" in user.preflight("pod-network", 4)[1]
+    assert "has no pod network" in user.preflight("services", 4)[1]
+    user.init("10.244.0.0/16", "ipvs")
+    assert "without strictARP" in user.preflight("pod-network services", 4)[1]
+    assert "clusterCIDR to 10.8.0.0/16" in user.preflight("pod-network --pod-cidr 10.8.0.0/16", 4)[1]
+    for cidr, words in (("10.0.0.0/8", "overlaps the Service CIDR"), ("192.0.2.0/24", "of node a")):
+        command, report = user.preflight(f"pod-network --pod-cidr {cidr}", 4)
+        assert ("", True) == (command, words in report)
+    user.create(daemon_set("kube-flannel"))
+    command, report = user.preflight("pod-network", 4)
+    assert ("", True) == (command, "already has a pod network: Flannel" in report)
+
+
+CLUSTERS = {
+    "k3s": (
+        [server("k3s")],
+        ("services secondary-networks", 0),
+        ["Replace ServiceLB", "10.42.0.0/16", "cniBinDir=/var/lib/rancher/k3s/data/cni"],
+    ),
+    "k3s-ipvs": (
+        [server("k3s", "--disable servicelb --disable traefik --kube-proxy-arg proxy-mode=ipvs")],
+        ("services", 4),
+        ["--kube-proxy-arg=ipvs-strict-arp=true", "Load balancers: not found"],
+    ),
+    "k3s-dual-stack": (
+        [
+            server(
+                "k3s", "--flannel-backend none --disable-network-policy --cluster-cidr 10.8.0.0/16,fd08::/56"
+            )
+        ],
+        ("pod-network", 0),
+        ["ranges={10.8.0.0/16,fd08::/56}", "distribution=k3s"],
+    ),
+    "rke2": (
+        [server("rke2", "--cni none"), static_pod("kube-proxy", args=["--cluster-cidr=10.42.0.0/16"])],
+        ("pod-network", 0),
+        ["ranges={10.42.0.0/16}", "distribution=rke2", "iptables"],
+    ),
+    "talos": (
+        [
+            node("Talos (v1.14.0)"),
+            static_pod("kube-controller-manager", command=["manager", "--cluster-cidr=10.8.0.0/16"]),
+            daemon_set("kube-proxy", config_map="kube-proxy-config-1f", args=["--config=/lib/config.conf"]),
+            config_map("kube-proxy-config-1f", {"config.conf": "clusterCIDR: 10.8.0.0/15\nmode: nftables\n"}),
+        ],
+        ("pod-network", 0),
+        ["ranges={10.8.0.0/16}", "distribution=talos", "nftables"],
+    ),
+    "microk8s": (
+        [node(labels={"microk8s.io/cluster": "true"})],
+        ("pod-network", 4),
+        ["no-cert-reissue", "ranges={10.1.0.0/16}", "kube-proxy were not found"],
+    ),
+    "openshift": (
+        [
+            node(kernel="4.18.0-372.el8", labels={"node.openshift.io/os_id": "rhcos"}),
+            daemon_set("ovnkube-node"),
+        ],
+        ("services", 0),
+        ["distribution=openshift", "layer2 mode needs 5.4"],
+    ),
+    "metallb": (
+        [
+            node(),
+            daemon_set("weave-net", "weaveworks/weave-kube:2.8.1"),
+            daemon_set("speaker", "quay.io/metallb/speaker:v0.15.2", args=["--ignore-exclude-lb"]),
+        ],
+        ("services", 0),
+        ["Migrate from MetalLB", "ports.gossip=7783", "announceFromControlPlane=true"],
+    ),
+    "kube-vip": (
+        [node(ready=True), static_pod("kube-vip", env=[{"name": "svc_enable", "value": "true"}])],
+        ("services", 0),
+        ["Migrate from kube-vip", "an unrecognized product"],
+    ),
+    "cilium-and-control-plane-vip": (
+        [
+            node(),
+            daemon_set("cilium-agent"),
+            config_map("cilium-config", {"kube-proxy-replacement": "true"}),
+            static_pod("kube-vip", env=[{"name": "cp_enable", "value": "true"}]),
+        ],
+        ("services", 0),
+        ["Run beside Cilium", "Load balancers: not found"],
+    ),
+}
+"""The objects of each cluster, the features with the exit status, and parts of the output."""
+
+
+@needs_helm
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.slow if name == "k3s" else pytest.mark.nightly)
+        for name in CLUSTERS
+    ],
+)
+def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
+    """The chart accepts each cluster's command, which has a pool only for the pod network."""
+    objects, (features, status), parts = CLUSTERS[name]
+    user.create(*objects)
+
+    command, report = user.preflight(features, status)
+
+    assert [] == [part for part in parts if part not in report + command], report + command
+    assert ("pod-network" in features) == ("pool" in config_in(user.render(command)))
+
+
+@needs_helm
+@pytest.mark.nightly
+def test_a_user_with_few_permissions(user: Operator) -> None:
+    """The report lists what is forbidden, and an unreadable pod CIDR is not replaced by the default."""
+    user.init("10.244.0.0/16")
+    user.create(node())
+    assert "- nodes\n" in user.preflight("services --as jo", 4)[1]
+    user.run("kubectl create clusterrole nodes --verb=list --resource=nodes")
+    user.run("kubectl create clusterrolebinding jo --clusterrole=nodes --user=jo")
+
+    command, report = user.preflight("pod-network --as jo", 4)
+
+    assert ("", True, False) == (command, "- configmap/kubeadm-config\n" in report, "- nodes\n" in report)
+    assert "{10.244.0.0/16}" in user.preflight("pod-network --as jo --pod-cidr 10.244.0.0/16", 4)[0]
+
+
+@needs_helm
+@pytest.mark.nightly
+def test_a_feature_is_added_to_a_release(user: Operator) -> None:
+    """The first command is that of the guide, and the second one keeps the release's pod network."""
+    user.init("10.32.0.0/13")
+    user.create(node())
+    install, _ = user.preflight(f"pod-network {IMAGE}")
+    assert {*install.split()} <= {*sections()["Install"][0].split()}
+    user.run(install.replace("install weaveipam", "install ipam"))
+    read_values = "helm get values ipam -n kube-system -o json"
+    before = json.loads(user.run(read_values))
+
+    user.run(user.preflight("services")[0])
+
+    assert before | {"services": {"enabled": True}} == json.loads(user.run(read_values))
+
+
+@needs_helm
+@pytest.mark.slow
+def test_errors_print_no_command(user: Operator) -> None:
+    """Invalid arguments exit with status 2, and a failure of kubectl with status 3."""
+    for arguments in ("", "pods", "services --pod-cidr 10.8.0.0/16", "pod-network --pod-cidr 10.8.0.1/16"):
+        assert "" == user.preflight(arguments, 2)[0]
+    assert "" == user.preflight("services --context missing", 3)[0]
+
+
+@pytest.mark.parametrize(
+    ("document", "value"),
+    [
+        ('# key: old\nkey: ""\nother: a', ""),
+        ("monkey: a\nkey:\nother: a", ""),
+        ("a:\n  key: '10.8.0.0/16,fd08::/56' # both", "10.8.0.0/16,fd08::/56"),
+        ('{"key":true,"other":1}', "true"),
+    ],
+)
+def test_scalars_are_read_in_any_style(document: str, value: str) -> None:
+    """Quotes, comments and neighbouring keys are not part of a value."""
+    assert value == scalar_in(document, "key")
+
+
+def test_each_migration_is_a_heading_of_the_manual() -> None:
+    """Users can find the guides that the report names."""
+    manual = "".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
+    assert [] == [heading for heading in MIGRATIONS.values() if f"# {heading}\n" not in manual]

@@ -1,0 +1,258 @@
+"""Derives the facts that matter for an installation from a cluster's objects."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from ipaddress import IPv4Network, IPv6Network, ip_network
+from typing import NamedTuple, Union
+
+from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.kubectl.preflight.presets import PRESET_CIDRS
+from weaveipam.kubectl.preflight.reader import Object, Reader, container_flags, parse_flags, scalar_in
+
+Cidr = Union[IPv4Network, IPv6Network]
+
+NODE_MARKS = {
+    "k3s": "k3s.io/node-args",
+    "rke2": "rke2.io/node-args",
+    "microk8s": "microk8s.io/cluster",
+    "openshift": "node.openshift.io/os_id",
+    "talos": "Talos",
+}
+"""The label, annotation or operating system that identifies the Nodes of each distribution."""
+POD_NETWORKS = {
+    "Canal": "canal",
+    "Cilium": "cilium-agent",
+    "Calico": "calico-node",
+    "Flannel": "kube-flannel",
+    "Weave Net": "weave-kube",
+    "OVN-Kubernetes": "ovnkube-node",
+}
+"""A word in the DaemonSet of each pod network. Canal comes first, because it contains two of the others."""
+UNRECOGNIZED = "an unrecognized product"
+_PROXY_KEYS = {
+    "proxy-mode": "mode",
+    "cluster-cidr": "clusterCIDR",
+    "detect-local-mode": "detectLocalMode",
+    "ipvs-strict-arp": "strictARP",
+}
+"""The key in kube-proxy's configuration file, by flag."""
+
+
+class KubeProxy(NamedTuple):
+    """The settings of kube-proxy."""
+
+    mode: str
+    cidrs: list[Cidr]
+    detect_local_mode: str
+    has_strict_arp: bool
+
+
+class Cluster:
+    """The facts about a cluster. Each is read on first use, and is empty if it cannot be determined."""
+
+    def __init__(self, reader: Reader) -> None:
+        self.reader = reader
+
+    @cached_property
+    def nodes(self) -> list[Object]:
+        """The Nodes on which weaveipam can run, starting with the control plane."""
+        nodes = self.reader.items("nodes", "--selector=kubernetes.io/os!=windows")
+        return sorted(nodes, key=lambda node: "node-role.kubernetes.io/control-plane" not in _marks(node))
+
+    @cached_property
+    def excluded_nodes(self) -> list[Object]:
+        """The Nodes whose label keeps them from announcing Services."""
+        return [node for node in self.nodes if EXCLUDED in node["metadata"].get("labels", {})]
+
+    @cached_property
+    def distribution(self) -> str:
+        """`kubeadm`, or a name that the chart accepts as its `distribution`."""
+        marks = {mark for node in self.nodes for mark in _marks(node)}
+        for name, mark in NODE_MARKS.items():
+            if mark in marks:
+                return name
+        return "kubeadm" if self._kubeadm_config else ""
+
+    @cached_property
+    def _kubeadm_config(self) -> str:
+        return self.reader.config_map("kubeadm-config").get("ClusterConfiguration", "")
+
+    @cached_property
+    def _server_flags(self) -> dict[str, list[str]]:
+        for node in self.nodes:
+            text = node["metadata"].get("annotations", {}).get(f"{self.distribution}.io/node-args", "")
+            with suppress(ValueError):
+                if "server" in (arguments := json.loads(text)):
+                    return parse_flags(arguments)
+        return {}
+
+    def server_flag(self, name: str) -> str:
+        """Returns the comma-separated values of a K3s or RKE2 server's flag or configuration key."""
+        return ",".join(self._server_flags.get(name, ()))
+
+    @cached_property
+    def _workloads(self) -> list[tuple[str, Object]]:
+        """The names and pod specs of all DaemonSets, and of the static pods on one control plane node."""
+        on_node = [f"--field-selector=spec.nodeName={node['metadata']['name']}" for node in self.nodes[:1]]
+        daemon_sets = self.reader.items("daemonsets", "--all-namespaces")
+        return [(item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in daemon_sets] + [
+            ("", pod["spec"])
+            for pod in self.reader.items("pods", *on_node)
+            if "kubernetes.io/config.mirror" in pod["metadata"].get("annotations", {})
+        ]
+
+    def runs(self, word: str) -> bool:
+        """Returns whether a word is in the name of a DaemonSet, or of a system container or its image."""
+        return any(
+            re.search(rf"\b{word}\b", f"{name} {container['name']} {container.get('image')}")
+            for name, spec in self._workloads
+            for container in spec["containers"]
+        )
+
+    def _containers(self, name: str) -> Iterator[tuple[Object, Object]]:
+        """Yields each system container of this name, with its pod spec."""
+        for _, spec in self._workloads:
+            yield from ((container, spec) for container in spec["containers"] if container["name"] == name)
+
+    def flag(self, container: str, name: str) -> str:
+        """Returns the value of a flag of a system container."""
+        return next((container_flags(found).get(name, "") for found, _ in self._containers(container)), "")
+
+    @cached_property
+    def installation(self) -> Object:
+        """The Deployment of weaveipam's controller."""
+        return self.reader.get("deployment/weaveipam-controller")
+
+    @cached_property
+    def release(self) -> tuple[str, str]:
+        """The name and namespace of weaveipam's Helm release."""
+        notes = self.installation.get("metadata", {}).get("annotations", {})
+        return notes.get("meta.helm.sh/release-name", ""), notes.get("meta.helm.sh/release-namespace", "")
+
+    @cached_property
+    def has_built_in_flannel(self) -> bool:
+        """Whether K3s runs Flannel in its own process."""
+        return self.distribution == "k3s" and not self.server_flag("flannel-backend").endswith("none")
+
+    @cached_property
+    def pod_network(self) -> str:
+        """The name of the pod network."""
+        if self.installation:
+            spec = self.installation["spec"]["template"]["spec"]
+            if spec.get("hostNetwork") and "no-pod-network" not in container_flags(spec["containers"][0]):
+                return "weaveipam"
+        for name, word in POD_NETWORKS.items():
+            if self.runs(word):
+                return name
+        if self.has_built_in_flannel:
+            return "Flannel"
+        # A kubelet becomes ready only when the node has a CNI configuration.
+        conditions = (entry for node in self.nodes for entry in node["status"].get("conditions", ()))
+        is_ready = any((entry["type"], entry["status"]) == ("Ready", "True") for entry in conditions)
+        return UNRECOGNIZED if is_ready else ""
+
+    @cached_property
+    def pod_cidrs(self) -> list[Cidr]:
+        """The cluster's pod CIDRs. kube-proxy's come last, because they may be wider."""
+        if self.distribution == "openshift":
+            spec = self.reader.get("networks.config.openshift.io/cluster").get("spec", {})
+            return parse_cidrs(",".join(entry["cidr"] for entry in spec.get("clusterNetwork", ())))
+        if self.distribution in {"k3s", "rke2"}:
+            return parse_cidrs(self.server_flag("cluster-cidr") or PRESET_CIDRS[self.distribution])
+        text = self.flag("kube-controller-manager", "cluster-cidr")
+        cidrs = parse_cidrs(text or scalar_in(self._kubeadm_config, "podSubnet"))
+        return cidrs or (self.proxy.cidrs if self.proxy else [])
+
+    @cached_property
+    def service_cidrs(self) -> list[Cidr]:
+        """The CIDRs of cluster IPs. The ServiceCIDR API needs Kubernetes 1.33."""
+        items = self.reader.items("servicecidrs.networking.k8s.io")
+        return parse_cidrs(
+            ",".join(cidr for item in items for cidr in item["spec"]["cidrs"])
+            or self.flag("kube-apiserver", "service-cluster-ip-range")
+            or self.server_flag("service-cidr")
+            or scalar_in(self._kubeadm_config, "serviceSubnet")
+        )
+
+    @cached_property
+    def proxy(self) -> KubeProxy | None:
+        """The settings of kube-proxy, or None if it does not run or the API server does not show them."""
+        if (flags := self._read_proxy_flags()) is None:
+            return None
+        return KubeProxy(
+            flags.get("proxy-mode") or "iptables",
+            parse_cidrs(flags.get("cluster-cidr", "")),
+            flags.get("detect-local-mode") or "ClusterCIDR",
+            flags.get("ipvs-strict-arp") == "true",
+        )
+
+    def _read_proxy_flags(self) -> dict[str, str] | None:
+        for container, spec in self._containers("kube-proxy"):
+            flags = container_flags(container)
+            if "config" not in flags:
+                return flags
+            file = flags["config"].rpartition("/")[2]
+            names = (
+                volume["configMap"]["name"] for volume in spec.get("volumes", ()) if "configMap" in volume
+            )
+            for name in names:
+                if document := self.reader.config_map(name).get(file):
+                    return {flag: scalar_in(document, key) for flag, key in _PROXY_KEYS.items()}
+        if self.distribution != "k3s" or self.server_flag("disable-kube-proxy") == "true":
+            return None
+        # An argument for the embedded kube-proxy that has dashes of its own looks like a flag of the server.
+        flags = {flag: self.server_flag(flag) for flag in _PROXY_KEYS}
+        flags["cluster-cidr"] = join_cidrs(self.pod_cidrs)
+        flags |= container_flags(
+            {"args": [f"--{text}" for text in self._server_flags.get("kube-proxy-arg", ())]}
+        )
+        return None if "config" in flags else flags
+
+    @cached_property
+    def cilium_config(self) -> dict[str, str]:
+        """The settings of Cilium."""
+        return self.reader.config_map("cilium-config") if self.pod_network == "Cilium" else {}
+
+    @cached_property
+    def load_balancers(self) -> list[str]:
+        """The names of the other products that serve LoadBalancer Services."""
+        is_bundled = self.distribution == "k3s" and "servicelb" not in self.server_flag("disable")
+        kube_vip = [entry for found, _ in self._containers("kube-vip") for entry in found.get("env", ())]
+        has_lb_ipam = self.pod_network == "Cilium" and self.cilium_config.get("enable-lb-ipam") != "false"
+        products = {
+            "MetalLB": self.runs("metallb"),
+            "PureLB": self.runs("lbnodeagent"),
+            "kube-vip": {"name": "svc_enable", "value": "true"} in kube_vip,
+            "ServiceLB": is_bundled or self.server_flag("enable-servicelb") == "true" or self.runs("svclb"),
+            "Cilium's LB-IPAM": has_lb_ipam
+            and bool(self.reader.items("ciliumloadbalancerippools.cilium.io")),
+        }
+        names = [name for name, is_present in products.items() if is_present]
+        if names or self.installation:
+            return names
+        services = self.reader.items("services", "--all-namespaces")
+        return [UNRECOGNIZED] if any(item["status"].get("loadBalancer") for item in services) else []
+
+
+def _marks(node: Object) -> set[str]:
+    metadata, system = node["metadata"], node["status"]["nodeInfo"]["osImage"].partition(" ")[0]
+    return {*metadata.get("labels", ()), *metadata.get("annotations", ()), system}
+
+
+def parse_cidrs(text: str) -> list[Cidr]:
+    """Returns the distinct CIDRs or addresses in a comma-separated list, and skips anything else."""
+    cidrs = []
+    for part in text.split(","):
+        with suppress(ValueError):
+            cidrs.append(ip_network(part.strip(), strict=False))
+    return list(dict.fromkeys(cidrs))
+
+
+def join_cidrs(cidrs: list[Cidr]) -> str:
+    """Returns CIDRs as a comma-separated list."""
+    return ",".join(map(str, cidrs))

@@ -1,0 +1,73 @@
+"""Reads objects through kubectl, and the flags and configuration files that they contain."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Sequence
+from typing import Any
+
+from weaveipam.kubectl.invocation import EXIT_UNREACHABLE, Invocation, PluginError, capture
+
+Object = dict[str, Any]
+
+
+class Reader:
+    """Gets objects with the user's credentials, from kube-system unless told otherwise."""
+
+    def __init__(self, invocation: Invocation) -> None:
+        self._kubectl = Invocation(kubectl_options=["--request-timeout=60s", *invocation.kubectl_options])
+        self.forbidden: list[str] = []
+        """The resources that the user may not read."""
+
+    def get(self, resource: str, *options: str) -> Object:
+        """
+        Returns the object `KIND/NAME`, or an empty one if it is forbidden or does not exist.
+
+        Raises:
+            PluginError: kubectl failed for another reason.
+        """
+        command = self._kubectl.kubectl("get", resource, *options, "--ignore-not-found", "--output=json")
+        result = capture(command, stderr=subprocess.PIPE)
+        if result.returncode == 0:
+            return dict(json.loads(result.stdout or "{}"))
+        error = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        if "(Forbidden)" in error:
+            self.forbidden.append(resource)
+        elif "doesn't have a resource type" not in error:
+            raise PluginError(f"kubectl cannot get {resource}: {error}", EXIT_UNREACHABLE)
+        return {}
+
+    def items(self, kind: str, *options: str) -> list[Object]:
+        """Returns the objects of a kind. It handles errors like `get`."""
+        return list(self.get(kind, *options).get("items", ()))
+
+    def config_map(self, name: str) -> dict[str, str]:
+        """Returns the data of a ConfigMap. It handles errors like `get`."""
+        return dict(self.get(f"configmap/{name}").get("data", {}))
+
+
+def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
+    """Returns the values of each long flag, by its name without dashes. A switch has the value `true`."""
+    flags: dict[str, list[str]] = {}
+    for argument, following in zip(arguments, [*arguments[1:], "--"]):
+        if argument.startswith("--"):
+            name, equals, value = argument[2:].partition("=")
+            if not equals:
+                value = "true" if following.startswith("-") else following
+            flags.setdefault(name, []).append(value)
+    return flags
+
+
+def container_flags(container: Object) -> dict[str, str]:
+    """Returns the last value of each flag of a container, even if a shell starts its program."""
+    words = " ".join([*container.get("command", ()), *container.get("args", ())]).split()
+    return {name: values[-1] for name, values in parse_flags(words).items()}
+
+
+def scalar_in(document: str, key: str) -> str:
+    """Returns the value of a unique key at any depth of a YAML or JSON document, or an empty string."""
+    pattern = rf"""\b{key}"?:[ \t]*["']?([\w.:/]+(?:, ?[\w.:/]+/\d+)*)"""
+    match = re.search(pattern, re.sub(r"#.*", "", document))
+    return match[1] if match and match[1] != "null" else ""

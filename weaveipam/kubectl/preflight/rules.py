@@ -1,0 +1,214 @@
+"""The rules that turn the facts about a cluster into Helm values and advice. `RULES` lists them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from weaveipam.config.cluster_facts import NO_POD_CIDR, NO_STRICT_ARP, how_to_configure_proxy
+from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
+from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
+
+FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
+"""The section of the Helm values for each feature."""
+MIGRATIONS = {
+    "MetalLB": "Migrate from MetalLB",
+    "PureLB": "Migrate from PureLB",
+    "kube-vip": "Migrate from kube-vip",
+    "ServiceLB": "Replace ServiceLB on K3s",
+    "Cilium's LB-IPAM": "Migrate from Cilium's LB-IPAM",
+    UNRECOGNIZED: "Another controller overwrites the address",
+}
+"""The heading in the manual for each other load balancer."""
+
+
+@dataclass
+class Plan:
+    """What the user wants to install, and what the rules conclude."""
+
+    features: list[str]
+    pod_cidrs: list[Cidr]
+    """The CIDRs of a new pod network: the user's choice, or else that of `_choose_pod_cidrs`."""
+    values: dict[str, object] = field(default_factory=dict)
+    """The Helm values, by dotted name."""
+    changes: list[str] = field(default_factory=list)
+    """What the user must change before the installation."""
+    notes: list[str] = field(default_factory=list)
+    has_command: bool = True
+
+    def refuse(self, change: str) -> None:
+        """Records a change without which no Helm command is safe."""
+        self.changes.append(change)
+        self.has_command = False
+
+
+def _enable_features(cluster: Cluster, plan: Plan) -> None:
+    if not cluster.installation:
+        plan.values["podNetwork.enabled"] = False
+        if cluster.distribution in PRESET_CIDRS:
+            plan.values["distribution"] = cluster.distribution
+        if cluster.pod_network == "Weave Net":
+            plan.values |= {"ports.gossip": 7783, "ports.http": 7784}
+            plan.notes.append("Weave Net uses the default gossip port, so open 7783 (TCP and UDP) instead.")
+    elif all(cluster.release):
+        plan.notes.append("weaveipam is already installed, so these values only add to those of its release.")
+    else:
+        plan.notes.append(
+            "weaveipam is already installed, but not as a Helm release. Enable the features where you keep "
+            'its values or manifests, or first follow "From kubectl to Helm" in the manual.'
+        )
+    plan.values |= {f"{FEATURES[feature]}.enabled": True for feature in plan.features}
+
+
+def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
+    if cluster.nodes and not cluster.pod_network and "pod-network" not in plan.features:
+        plan.changes.append("The cluster has no pod network. Install one, or add the feature pod-network.")
+
+
+def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
+    if cluster.pod_network:
+        plan.pod_cidrs = []
+        plan.refuse(
+            f"The cluster already has a pod network: {cluster.pod_network}. To keep it, omit the feature "
+            'pod-network. To replace Flannel, Calico or Weave Net, follow "Live migration of the pod '
+            'network" in the manual. For a new cluster, see "Kubernetes distributions".'
+        )
+        return
+    plan.pod_cidrs = plan.pod_cidrs or cluster.pod_cidrs
+    if "nodes" in cluster.reader.forbidden:
+        plan.refuse("Get permission to list Nodes, which show whether the cluster has a pod network.")
+    elif not plan.pod_cidrs and cluster.reader.forbidden:
+        plan.refuse("The pod CIDR could not be read. Specify it with --pod-cidr.")
+    elif not plan.pod_cidrs:
+        default = PRESET_CIDRS.get(cluster.distribution, DEFAULT_CIDR)
+        plan.pod_cidrs = parse_cidrs(default)
+        plan.notes.append(f"No pod CIDR was found, so pods get {default}. To choose another, use --pod-cidr.")
+    plan.values["podNetwork.ranges"] = [str(cidr) for cidr in plan.pod_cidrs]
+
+
+def _avoid_overlaps(cluster: Cluster, plan: Plan) -> None:
+    used = {cidr: f"the Service CIDR {cidr}" for cidr in cluster.service_cidrs}
+    for node in cluster.nodes:
+        for entry in node["status"].get("addresses", ()):
+            owner = f"the address {entry['address']} of node {node['metadata']['name']}"
+            used |= dict.fromkeys(parse_cidrs(entry["address"]), owner)
+    for pods in plan.pod_cidrs:
+        if users := [user for cidr, user in used.items() if cidr[0] in pods or pods[0] in cidr]:
+            plan.refuse(f"The pod CIDR {pods} overlaps {users[0]}. Choose another one with --pod-cidr.")
+
+
+def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
+    if cluster.distribution == "k3s" and cluster.server_flag("disable-network-policy") != "true":
+        plan.changes.append(
+            "K3s runs its own policy controller. Start its servers with --disable-network-policy."
+        )
+    if cluster.distribution == "microk8s":
+        plan.changes.append(
+            "MicroK8s would restart all containers whenever a pod starts. Unless you already have, run this "
+            "as root on every host: touch /var/snap/microk8s/current/var/lock/no-cert-reissue"
+        )
+
+
+def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
+    if not (proxy := cluster.proxy) or not plan.has_command:
+        return
+    wanted = join_cidrs(plan.pod_cidrs or cluster.pod_cidrs) or "POD_CIDR"
+    how = how_to_configure_proxy(f"cluster-cidr={wanted}", cluster.distribution)
+    known = proxy.cidrs if proxy.detect_local_mode == "ClusterCIDR" else []
+    if proxy.detect_local_mode == "ClusterCIDR" and not known:
+        if proxy.mode != "ipvs":  # IPVS falls back to the endpoints on other nodes
+            advice = plan.changes if plan.pod_cidrs else plan.notes
+            advice.append(f"{NO_POD_CIDR} Set its clusterCIDR to {wanted}. {how}")
+    elif not all(any(pods[0] in cidr and pods[-1] in cidr for cidr in known) for pods in plan.pod_cidrs):
+        plan.changes.append(
+            f"kube-proxy recognizes pods by {join_cidrs(known) or proxy.detect_local_mode}, and masquerades "
+            f"all other clients of Services. Set its detectLocalMode to ClusterCIDR, and its clusterCIDR to "
+            f"{wanted}. {how}"
+        )
+
+
+def _find_proxy(cluster: Cluster, plan: Plan) -> None:
+    if cluster.cilium_config.get("kube-proxy-replacement") in {"true", "strict"}:
+        plan.notes.append(
+            "Cilium replaces kube-proxy. Keep node addresses out of your pools, because Cilium can cut such "
+            'a node off, and read "Run beside Cilium" in the manual.'
+        )
+    elif not cluster.proxy:
+        plan.notes.append(
+            "The settings of kube-proxy were not found. Make sure that kube-proxy or a replacement runs, "
+            "that its clusterCIDR is the pod CIDR, and that it has strictARP in IPVS mode."
+        )
+
+
+def _require_strict_arp(cluster: Cluster, plan: Plan) -> None:
+    if cluster.proxy and cluster.proxy.mode == "ipvs" and not cluster.proxy.has_strict_arp:
+        how = how_to_configure_proxy("ipvs-strict-arp=true", cluster.distribution)
+        plan.changes.append(f"{NO_STRICT_ARP} {how}")
+
+
+def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
+    are_all_excluded = 0 < len(cluster.nodes) == len(cluster.excluded_nodes)
+    if are_all_excluded or cluster.flag("speaker", "ignore-exclude-lb") == "true":
+        plan.values["services.announceFromControlPlane"] = True
+
+
+def _check_kernels(cluster: Cluster, plan: Plan) -> None:
+    for node in cluster.nodes:
+        version = node["status"]["nodeInfo"]["kernelVersion"]
+        if version and [int(number) for number in re.findall(r"\d+", version)] < [5, 4]:
+            plan.notes.append(
+                f"Node {node['metadata']['name']} has Linux {version}, but layer2 mode needs 5.4. Use "
+                '`services: local`, and follow "Prepare nodes for local and remote mode" in the manual.'
+            )
+            return
+
+
+def _name_migrations(cluster: Cluster, plan: Plan) -> None:
+    plan.notes += [
+        f"LoadBalancer Services are served by {name}. These values add no pool, so they change no address. "
+        f'Before you create a pool, follow "{MIGRATIONS[name]}" in the manual.'
+        for name in cluster.load_balancers
+    ]
+
+
+def _fit_multus(cluster: Cluster, plan: Plan) -> None:
+    if cluster.has_built_in_flannel:
+        data_dir = cluster.server_flag("data-dir") or "/var/lib/rancher/k3s"
+        plan.values["podNetwork.cniBinDir"] = f"{data_dir}/data/cni"
+    if not cluster.runs("multus"):
+        plan.notes.append("Multus was not found. Secondary networks need it.")
+    if cluster.runs("whereabouts"):
+        plan.notes.append(
+            'whereabouts keeps its networks until you follow "Migrate from whereabouts" in the manual.'
+        )
+
+
+RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
+    (_require_pod_network, {"services", "secondary-networks"}),
+    (_choose_pod_cidrs, {"pod-network"}),
+    (_avoid_overlaps, {"pod-network"}),
+    (_prepare_distribution, {"pod-network"}),
+    (_find_proxy, {"pod-network", "services"}),
+    (_match_proxy_to_pods, {"pod-network", "services"}),
+    (_require_strict_arp, {"services"}),
+    (_choose_announcers, {"services"}),
+    (_check_kernels, {"services"}),
+    (_name_migrations, {"services"}),
+    (_fit_multus, {"secondary-networks"}),
+)
+"""The rules in the order in which they run, each with the features that need it."""
+
+
+def make_plan(cluster: Cluster, features: list[str], pod_cidrs: list[Cidr]) -> Plan:
+    """Applies the rules for these features. A pod network that weaveipam already provides stays as it is."""
+    plan, checked = Plan(features, pod_cidrs), set(features)
+    _enable_features(cluster, plan)
+    if cluster.pod_network == "weaveipam":
+        checked.discard("pod-network")
+        if pod_cidrs:
+            plan.refuse('--pod-cidr is only for a new pod network. See "Manage IP pools" in the manual.')
+    for rule, needed_by in RULES:
+        if needed_by & checked:
+            rule(cluster, plan)
+    return plan

@@ -14,7 +14,10 @@ import pytest
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.conflist import Attachment, PluginError, addresses_of, call_plugin
+from support.add_on import NAD_CRD, WHEREABOUTS_CRDS
 from support.cluster_objects import Object, as_list, attachment_definition, container, pod, range_pool
+from support.kubernetes_page import ROOT, sections
+from support.plugin_user import plugin_user
 from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
 
 pytestmark = pytest.mark.slow
@@ -138,6 +141,61 @@ def test_a_pod_that_started_after_the_export_is_an_error(site: Site) -> None:
     assert ("Pod db/p8", ["10.10.0.8"]) == (answer["addresses"][0]["where"], site.reserved())
     assert 1 == site.migrate("a", NAD, FULL, PODS[0])["taken"]
     assert ["10.10.0.9-10.10.0.11"] == site.reserved()
+
+
+def test_the_last_step_keeps_the_reservations_of_the_operator(site: Site) -> None:
+    """Reservations from before or after the import stay, even those of imported and leaked addresses."""
+    own = ["10.10.0.8", "10.10.0.11", "10.10.0.20"]
+    site.run(
+        "a", "pool", "create", POOL, "--range", CIDR, "--gateway=none", *(f"--reserve={it}" for it in own)
+    )
+    site.migrate("a", NAD, FULL, PODS[0])
+    assert ["10.10.0.9", "10.10.0.10"] == site.migrate("a", NAD, FULL, PODS[0], flags=("--finish",))["freed"]
+    assert own == site.reserved()
+    site.cluster.daemons["a"].ask("PATCH", f"/v1/pools/{POOL}?wait=30", {"reserve": ["10.10.0.8/31"]})
+    for flags in ((), ("--finish",)):
+        site.migrate("a", NAD, FULL, PODS[0], flags=flags)
+    assert ["10.10.0.8/31"] == site.reserved()
+
+
+def test_the_last_step_frees_what_pods_have_given_up(site: Site) -> None:
+    """Neither a DEL before the import nor an unrecorded pod leaks, and init containers keep their address."""
+    starting = pod("db/p9", "a") | {"status": {"phase": "Pending", "podIP": "10.244.0.9"}}
+    site.migrate("a", nad_for(8, 12), FULL, PODS[0], starting, pod("db/x", "a", interface(12)), status=1)
+    site.migrate("a", nad_for(8, 12), FULL, starting, flags=("--finish",))
+    assert ([], ["p9"]) == (site.reserved(), [it["labels"]["pod"] for it in site.run("a", "allocations")])
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(400)
+def test_one_command_imports_all_nodes(
+    trio: Cluster, program: Path, any_kubeconfig: Path, tmp_path: Path
+) -> None:
+    """The guide's command waits for whereabouts, a node and a terminating pod, and then leaks nothing."""
+    site, user = Site(trio, program), plugin_user(any_kubeconfig, tmp_path, trio.daemons)
+    preview, _, command, _ = sections(ROOT / "docs/migration/whereabouts.md")["Migration steps"]
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": PODS[0]["spec"]}
+    spec = {"selector": {"matchLabels": {"a": "b"}}, "template": template}
+    old = {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "whereabouts"}, "spec": spec}
+    (tmp_path / "crds").write_text(json.dumps(as_list(NAD_CRD, *WHEREABOUTS_CRDS)))
+    (tmp_path / "objects").write_text(json.dumps(as_list(NAD, FULL, *PODS, old)))
+    user.run("kubectl create -f crds; kubectl create ns db; kubectl wait --for=condition=Established -f crds")
+    user.run("kubectl create -f objects")
+
+    assert "c: 1 would be imported" in user.run(preview)
+    assert "whereabouts still runs" in user.run(command, fails=True)
+    assert POOL not in [pool["name"] for pool in site.run("a", "pools")]
+
+    user.run("kubectl delete daemonset whereabouts; mv daemon-b off; ln -s missing daemon-b")
+    assert "fails on b." in user.run(command, fails=True)
+    assert ["10.10.0.9", "10.10.0.11"] == site.reserved("c")
+
+    user.run("mv off daemon-b; kubectl -n db delete pod p8 --wait=false")
+    assert "old addresses: db/p8." in user.run(f"{command.strip()} --timeout 0", fails=True)
+    assert ([], 1) == (site.reserved("c"), len(site.run("a", "allocations")))
+
+    user.run(f"kubectl -n db delete pod p8 --force; {command}")
+    assert {"10.10.0.8", "10.10.0.11"} == {addresses_of(site.call("ADD", number))[0] for number in (20, 21)}
 
 
 def vlan(name: str, ifname: str) -> list[Object]:

@@ -70,6 +70,10 @@ class Invocation:
         """The positional arguments, such as the command, its subcommand and a file name."""
         return [self.arguments[index] for index in self.positions]
 
+    def arguments_after(self, words: int) -> list[str]:
+        """Returns the arguments without the first positional ones, which name the command."""
+        return [text for index, text in enumerate(self.arguments) if index not in self.positions[:words]]
+
     def set_option(self, name: str, value: str) -> None:
         """Records an option of the plugin or of kubectl. `name` is the option's long form."""
         if name == "--node":

@@ -72,6 +72,10 @@ def _crd(group: str, version: str, kind: str, plural: str) -> dict[str, Any]:
 
 
 NAD_CRD = _crd("k8s.cni.cncf.io", "v1", "NetworkAttachmentDefinition", "network-attachment-definitions")
+WHEREABOUTS_CRDS = [
+    _crd("whereabouts.cni.cncf.io", "v1alpha1", kind, f"{kind.lower()}s")
+    for kind in ("IPPool", "OverlappingRangeIPReservation", "NodeSlicePool")
+]
 
 
 def nad(name: str, ipam: dict[str, Any]) -> dict[str, Any]:
@@ -105,17 +109,13 @@ def wait_for_multus(user: User) -> None:
 
 def install_whereabouts(user: User) -> None:
     """Installs or reapplies whereabouts, with the object names of its own manifests."""
-    crds = [
-        _crd("whereabouts.cni.cncf.io", "v1alpha1", kind, f"{kind.lower()}s")
-        for kind in ("IPPool", "OverlappingRangeIPReservation", "NodeSlicePool")
-    ]
     schedule = {
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {"name": "whereabouts-config", "namespace": "kube-system"},
         "data": {"cron-expression": "0 0 29 2 *"},  # so that the reconciler runs only when a test asks
     }
-    workload.apply(user.cluster, [*crds, schedule])
+    workload.apply(user.cluster, [*WHEREABOUTS_CRDS, schedule])
     pod = _agent_pod(_WHEREABOUTS, {"/host/etc/cni/net.d": "/etc/cni/net.d"})
     source = {"name": "whereabouts-config", "items": [{"key": "cron-expression", "path": "config"}]}
     pod["volumes"].append({"name": "schedule", "configMap": source})

@@ -17,9 +17,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ring.address import format_address, parse_address
-from weaveipam.cli.common import ask, ask_entries, ask_with_consensus, note
+from weaveipam.cli.common import Failure, ask, ask_entries, ask_with_consensus, note
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
 from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, PoolAdopter
+from weaveipam.cli.output import emit
 from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.core.protocol.keys import CNI
@@ -73,14 +74,9 @@ def import_cluster(cluster: SourceCluster, options: ImportOptions, node: str | N
         Failure: a pool or an address could not be imported, or the daemon is not ready.
     """
     name = node or ask("GET", "/v1/status")["name"]
-    networks = _create_networks(cluster, options)
+    parts = _split_by_network(cluster, options)
     results = _Results(claim_all(Findings((), cluster.faults), options), is_protected=not cluster.faults)
-    for network in sorted(set(networks.values())):
-        part = SourceCluster(
-            tuple(pool for pool in cluster.pools if networks[pool.network] == network),
-            tuple(entry for entry in cluster.entries if networks[entry.network] == network),
-            unrecorded=tuple(entry for entry in cluster.unrecorded if networks[entry.network] == network),
-        )
+    for network, part in parts.items():
         _import_network(part, replace(options, network=network), name, results)
     counts_elsewhere = cluster.elsewhere(name)
     facts = {"node": name, **cluster.facts, **_summarize(results, counts_elsewhere)}
@@ -95,6 +91,58 @@ def import_cluster(cluster: SourceCluster, options: ImportOptions, node: str | N
         elsewhere=dict(counts_elsewhere),
         complete=results.others_are_imported and results.is_protected,
     )
+
+
+def finish_import(cluster: SourceCluster, options: ImportOptions) -> None:
+    """
+    Frees the imported and reserved addresses that no pod uses, after the import has succeeded on all nodes.
+
+    `cluster` must have been read from the current pods of all nodes, so an entry without a node is unused.
+
+    Raises:
+        Failure: an address in use has not been imported, or a daemon does not respond.
+    """
+    freed: list[Address] = []
+    for network, part in _split_by_network(cluster, options).items():
+        adopter = PoolAdopter(replace(options, network=network), part.pools, part.entries, ())
+        reserved, allocated = adopter.reserved_by_import(), _allocated_addresses(network)
+        for entry in (*part.entries, *part.unrecorded):
+            if entry.address in reserved and entry.address not in allocated:
+                if entry.node:
+                    raise Failure(f"{entry.where} is in use on {entry.node}, but not imported. Import again")
+                freed.append(entry.address)
+        freed += _release_unused(part.entries, network)
+        adopter.finish()
+    texts = [format_address(*address) for address in freed]
+    emit({"freed": texts}, facts={"freed": len(texts)})
+
+
+def _release_unused(entries: Sequence[SourceEntry], network: str) -> list[Address]:
+    """Releases the imported allocations of containers that are gone, and returns their addresses."""
+    unused = {entry.address: entry for entry in entries if not entry.node}
+    released: list[Address] = []
+    for allocation in list(_list_allocations(network)):
+        key, node = allocation["key"], allocation["node"]
+        addresses = [parse_address(assigned["address"]) for assigned in allocation["addresses"]]
+        if addresses and all(address in unused and _is_key_of(unused[address], key) for address in addresses):
+            target = path_of("v1", "cluster", "allocations", key) + query_of(network=network, node=node)
+            if ask("DELETE", target)["unanswered"]:
+                raise Failure(f"{node} did not respond. Import again when it is reachable")
+            released += addresses
+    return released
+
+
+def _split_by_network(cluster: SourceCluster, options: ImportOptions) -> dict[str, SourceCluster]:
+    """Creates the missing networks, and returns the pools and addresses of each, sorted by its name."""
+    networks = _create_networks(cluster, options)
+    return {
+        network: SourceCluster(
+            tuple(pool for pool in cluster.pools if networks[pool.network] == network),
+            tuple(entry for entry in cluster.entries if networks[entry.network] == network),
+            unrecorded=tuple(entry for entry in cluster.unrecorded if networks[entry.network] == network),
+        )
+        for network in sorted(set(networks.values()))
+    }
 
 
 def _create_networks(cluster: SourceCluster, options: ImportOptions) -> dict[str, str]:

@@ -13,7 +13,7 @@ import click
 from weaveipam.cli.common import Failure, ask, common, failing_on
 from weaveipam.cli.flags import combine_options
 from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
-from weaveipam.cli.imports.cluster_import import import_cluster
+from weaveipam.cli.imports.cluster_import import finish_import, import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools
 from weaveipam.cli.output import StepCounter, with_progress
@@ -191,8 +191,10 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
 @_cni_network(help="CNI network name to assume if the source does not record one.")
 @_ifname(default="net1")
 @_options
+# Only for the kubectl plugin, because an input that lacks a node's pods would free their addresses.
+@click.option("--finish", is_flag=True, hidden=True, help="Free the addresses that no pod in the input uses.")
 def from_whereabouts(
-    *, files: tuple[Any, ...], node: str | None, cni_network: str | None, **options: Any
+    *, files: tuple[Any, ...], node: str | None, cni_network: str | None, finish: bool, **options: Any
 ) -> None:
     """
     Import whereabouts ranges, and the addresses of this node's pods.
@@ -203,14 +205,22 @@ def from_whereabouts(
 
     First switch all nodes with `weaveipam cni install --replace-whereabouts`, so that the IPPools no longer
     change. Each network_name becomes a network, and --network applies to the ranges without one.
+
+    To import on all nodes with one command: kubectl weaveipam import whereabouts --all-nodes
     """
     from cni.nad import read_nad  # noqa: PLC0415 - slow to import
 
+    if finish and (options["dry_run"] or not files):
+        raise click.UsageError("--finish needs a FILE with the pods of all nodes, and has no dry run")
     node = node or ask("GET", "/v1/status")["name"]
     objects = _load_objects(files, whereabouts.API_VERSIONS, keep=whereabouts.strip_pod, pods_of=node)
     with _with_advice("whereabouts"):
         cluster = whereabouts.read_whereabouts(objects, read_nad)
-    import_cluster(cluster, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")
+    import_options = ImportOptions(cni_network=cni_network or "", **options)
+    if finish:
+        finish_import(cluster, import_options)
+    else:
+        import_cluster(cluster, import_options, node, "whereabouts")
 
 
 @common(

@@ -32,6 +32,7 @@ from typing import Any
 from ring.address import Family, Range, format_address, format_range, meeting, parse_range, subtract, union
 from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome
+from weaveipam.cli.imports.reservation_labels import FINISHED, KEPT, UNRECORDED, ranges_patch, read_ranges
 from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import (
@@ -236,6 +237,8 @@ class PoolAdopter:
         settings["reserve"] = [*settings.get("reserve", ()), *format_ranges(family, union(reserved))]
         if digest := self._digest(format_ranges(family, [source_pool.range])):
             settings["labels"] = {**settings.get("labels", {}), DIGEST_LABEL: digest}
+        if labels := self._label_unrecorded({}, ranges, family):
+            settings["labels"] = {**settings.get("labels", {}), **labels}
         try:
             if self._options.dry_run:
                 self.planned += map(parse_range, ranges)
@@ -246,6 +249,11 @@ class PoolAdopter:
         except Refused as refused:
             return _row(name, ranges, Outcome.FAILED, refused.message)
         return _row(name, ranges, CREATED, ". ".join(notes))
+
+    def _label_unrecorded(self, labels: Mapping[str, str], ranges: Iterable[str], family: Family) -> Patch:
+        """Returns the changes to a pool's labels that record the unrecorded addresses in its new ranges."""
+        added = ((family, part) for part in _inside(self._unrecorded, ranges, family))
+        return ranges_patch(labels, UNRECORDED, [*read_ranges(labels, UNRECORDED), *added])
 
     def _derived_labels(self, source_pool: SourcePool) -> Mapping[str, str]:
         """
@@ -284,6 +292,8 @@ class PoolAdopter:
         # A digest that covers only the pool's own ranges would no longer match after the change.
         if self._has_reserved_entries(pool) and not self._is_settled(source_pool):
             patch["labels"] = {DIGEST_LABEL: self._digest(ranges) or None}
+        if labels := self._label_unrecorded(_labels_of(pool), added, family):
+            patch["labels"] = patch.get("labels", {}) | labels
         try:
             if self._options.dry_run:
                 self.planned += map(parse_range, added)
@@ -384,10 +394,27 @@ class PoolAdopter:
                 else:
                     added.append(block)
             after[family] = subtract(union((*before, *added)), _never_allocated(pool, family))
-        return _patch(pool, after) | self._plan_label(pool, is_new=is_new)
+        labels = self._plan_label(pool, is_new=is_new) | self._plan_exceptions(pool, is_new=is_new)
+        return _patch(pool, after) | ({"labels": labels} if labels else {})
+
+    def _plan_exceptions(self, pool: Pool, *, is_new: bool) -> Patch:
+        """Returns the changes to a pool's `reservation_labels`, before the import reserves addresses."""
+        if not self._subnets_of(pool):
+            return {}
+        labels = _labels_of(pool)
+        unrecorded, kept = read_ranges(labels, UNRECORDED), []
+        for family in Family:
+            before = subtract(_reserved(pool, family), _labelled(pool, UNRECORDED, family))
+            kept += [(family, part) for part in before if self._busy.inside(family, part)]
+            added = subtract(_inside(self._unrecorded, pool["ranges"], family), before)
+            unrecorded += [(family, part) for part in added]
+        patch = ranges_patch(labels, UNRECORDED, unrecorded)
+        if is_new and (FINISHED in labels or not _digest_of(pool)):
+            patch |= ranges_patch(labels, KEPT, kept) | {FINISHED: None}
+        return patch
 
     def _plan_label(self, pool: Pool, *, is_new: bool) -> Patch:
-        """Returns the patch for a pool's digest label. `is_new` is set if its entries are being reserved."""
+        """Returns the change to a pool's digest label. `is_new` is set if its entries are being reserved."""
         subnets = self._subnets_of(pool)
         is_complete = all((subnet.family, subnet.range) in self._covered_subnets for subnet in subnets)
         digest = ""
@@ -397,7 +424,7 @@ class PoolAdopter:
             digest = self._subnet_digest(pool)
         if digest in {"", _digest_of(pool)}:
             return {}
-        return {"labels": {DIGEST_LABEL: digest}}
+        return {DIGEST_LABEL: digest}
 
     def release(
         self, list_allocated: Callable[[], Collection[Address]], awaited: Collection[str]
@@ -447,9 +474,36 @@ class PoolAdopter:
             permanent = [
                 *_inside(self._source_reservations, ranges, family),
                 *_inside(self._calico_edges, ranges, family),
+                *_reserved_by_operator(pool, family),
             ]
-            after[family] = subtract(before, subtract(union(freed), permanent))
+            after[family] = subtract(before, subtract(union(freed), union(permanent)))
         return _patch(pool, after)
+
+    def reserved_by_import(self) -> Ranges:
+        """Returns the addresses whose reservations `finish` would lift."""
+        return Ranges(
+            (family, part) for pool in self._pools for family in Family for part in self._lifted(pool, family)
+        )
+
+    def _lifted(self, pool: Pool, family: Family) -> tuple[Range, ...]:
+        entries = _inside(self._busy, pool["ranges"], family) if _digest_of(pool) else ()
+        ours = [*subtract(entries, _reserved_by_operator(pool, family)), *_labelled(pool, UNRECORDED, family)]
+        reserved = _reserved(pool, family)
+        return subtract(reserved, subtract(reserved, union(ours)))
+
+    def finish(self) -> None:
+        """Lifts the import's remaining reservations. Raises `Failure` if the cluster rejects the change."""
+        self._update(lambda: {pool["name"]: self._plan_finish(pool) for pool in self._pools})
+
+    def _plan_finish(self, pool: Pool) -> Patch:
+        if not self._subnets_of(pool):
+            return {}
+        after = {family: subtract(_reserved(pool, family), self._lifted(pool, family)) for family in Family}
+        before = _labels_of(pool)
+        labels = ranges_patch(before, KEPT, ()) | ranges_patch(before, UNRECORDED, ())
+        if _digest_of(pool) and FINISHED not in before:
+            labels[FINISHED] = "true"
+        return _patch(pool, after) | ({"labels": labels} if labels else {})
 
     def _update(self, plan: Callable[[], Mapping[str, Patch]]) -> None:
         """
@@ -571,7 +625,21 @@ def _patch(pool: Pool, reserved: Mapping[Family, tuple[Range, ...]]) -> Patch:
 
 
 def _digest_of(pool: Pool) -> str:
-    return str(pool["definition"].get("labels", {}).get(DIGEST_LABEL, ""))
+    return _labels_of(pool).get(DIGEST_LABEL, "")
+
+
+def _labels_of(pool: Pool) -> dict[str, str]:
+    return dict(pool["definition"].get("labels", {}))
+
+
+def _labelled(pool: Pool, key: str, family: Family) -> tuple[Range, ...]:
+    """Returns the ranges of one family that a pool's `reservation_labels` store under a key."""
+    return union(part for other, part in read_ranges(_labels_of(pool), key) if other is family)
+
+
+def _reserved_by_operator(pool: Pool, family: Family) -> tuple[Range, ...]:
+    """Returns the ranges that must stay reserved even if they contain entries."""
+    return _reserved(pool, family) if FINISHED in _labels_of(pool) else _labelled(pool, KEPT, family)
 
 
 def _reserved(pool: Pool, family: Family) -> tuple[Range, ...]:

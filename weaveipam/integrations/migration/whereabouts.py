@@ -103,6 +103,7 @@ class _Interface(NamedTuple):
 class _Pod(NamedTuple):
     node: str = ""
     phase: str = ""
+    has_sandbox: bool = False
     interfaces: tuple[_Interface, ...] = ()
 
     def may_use(self, address: Address) -> bool:
@@ -115,7 +116,7 @@ class _Pod(NamedTuple):
         if self.phase in {"Succeeded", "Failed"}:
             return False
         if not self.interfaces:
-            return self.phase != "Pending"
+            return self.phase != "Pending" or self.has_sandbox  # init containers run in that phase
         return any(address in interface.addresses or not interface.addresses for interface in self.interfaces)
 
 
@@ -203,7 +204,7 @@ def strip_pod(item: dict[str, Any]) -> dict[str, Any]:
         "name": metadata.get("name"),
         "annotations": annotations,
     }
-    status = {"phase": (item.get("status") or {}).get("phase")}
+    status = {key: (item.get("status") or {}).get(key) for key in ("phase", "podIP")}
     return {"metadata": metadata, "spec": {"nodeName": spec.get("nodeName")}, "status": status}
 
 
@@ -211,6 +212,7 @@ def _index_pod(name: str, item: Object, index: _Index) -> None:
     pod = _Pod(
         str(mapping_field(item, "spec").get("nodeName") or ""),
         str(mapping_field(item, "status").get("phase")),
+        bool(mapping_field(item, "status").get("podIP")),
     )
     index.pods[name] = pod  # keep the node even if the annotation turns out to be malformed
     interfaces = []

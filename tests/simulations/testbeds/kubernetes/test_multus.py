@@ -250,10 +250,9 @@ def test_pods_get_addresses_while_their_nads_change(user: User) -> None:
 
 
 def migrate(user: User, waiting: str) -> None:
-    """Follows steps 2 to 5. Between steps 3 and 4, it deletes the pod `leaked` and creates another."""
-    dry_run, replace, import_all, clear, _ = STEPS["Migration steps"]
-    function = dry_run.removesuffix("import_whereabouts --dry-run\n")
-    leaked = wait_for_pods(user, "leaked")
+    """Follows steps 2 to 4. Between steps 3 and 4, it deletes the pod `leaked` and creates another."""
+    dry_run, replace, import_all, _ = STEPS["Migration steps"]
+    wait_for_pods(user, "leaked")
     user.run(dry_run)
     with churn(user, "lan"):
         user.run(replace)
@@ -261,11 +260,7 @@ def migrate(user: User, waiting: str) -> None:
         create_pods(user, "lan,blue", waiting)
         user.repeat(f"kubectl describe pod {waiting} | grep 'FailedCreatePodSandBox.*import'")
         assert set() == allocated(user)
-        *_, reserved = re.findall("still reserved.*", user.run(function + import_all))
-        pools = re.findall(r"in pool ([^;]+)", reserved)
-        assert len(leaked) == len(pools)
-        for pool in pools:
-            user.run(clear.replace("192.168.2.0-24", pool))
+        user.run(import_all)
         wait_for_pods(user, waiting)
     assert_no_leak(user)
 

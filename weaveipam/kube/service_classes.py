@@ -1,4 +1,8 @@
-"""The values of `spec.loadBalancerClass` that weaveipam serves."""
+"""
+The values of `spec.loadBalancerClass` that weaveipam serves.
+
+This module is part of the kubectl plugin's script, so it must run on Python 3.9 without dependencies.
+"""
 
 from __future__ import annotations
 

@@ -2,14 +2,14 @@
 The finalizers that other load balancers leave on Services.
 
 Nothing removes such a finalizer once its load balancer is uninstalled, so a deleted Service stays, and keeps
-its address. We do not remove it either, because the load balancer may still be running.
+its address. Only the user can have it removed, because the load balancer may still be running.
+
+This module is part of the kubectl plugin's script, so it must run on Python 3.9 without dependencies.
 """
 
 from __future__ import annotations
 
-import json
-
-from weaveipam.kube.client import Object
+from typing import Any
 
 _FINALIZERS = (
     "service.kubernetes.io/load-balancer-cleanup",  # every cloud provider, including K3s's and kube-vip's
@@ -17,14 +17,12 @@ _FINALIZERS = (
 )
 
 
-def leftover_finalizers(service: Object) -> list[str]:
+def leftover_finalizers(service: dict[str, Any]) -> list[str]:
     """Returns the finalizers of other load balancers that a Service has."""
     return [name for name in service["metadata"].get("finalizers") or () if name in _FINALIZERS]
 
 
-def removal_command(service: Object) -> str:
+def removal_command(service: dict[str, Any]) -> str:
     """Returns the command that removes a Service's `leftover_finalizers`, and keeps its other finalizers."""
     metadata = service["metadata"]
-    patch = {"metadata": {"$deleteFromPrimitiveList/finalizers": leftover_finalizers(service)}}
-    text = json.dumps(patch, separators=(",", ":"))
-    return f"kubectl -n {metadata['namespace']} patch service {metadata['name']} -p '{text}'"
+    return f"kubectl weaveipam take-over {metadata['namespace']}/{metadata['name']}"

@@ -10,7 +10,8 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
-from support.kubernetes_page import ROOT, Kubectl, sections
+from support.kubernetes_page import ROOT, sections
+from support.plugin_user import plugin_user
 from weaveipam.controller.services.other_controllers import (
     CONTEST_EXPIRY_S,
     MAX_BACKOFF_S,
@@ -179,7 +180,8 @@ async def test_the_status_that_servicelb_left(any_kubeconfig: Path, daemon: Daem
         await write(cluster, "traefik", NODES)
         cluster.start()
         item = await cluster.waits("traefik", FOREIGN_STATUS)
-        (documented,) = sections(ROOT / "docs" / "services.md")["Replace ServiceLB on K3s"]
+        manual = sections(ROOT / "docs" / "services" / "troubleshooting.md")
+        (documented,) = manual["Another controller overwrites the address"]
         command = documented.strip().replace("kube-system", "left")
         async with Client(replace(from_kubeconfig([any_kubeconfig]), namespace="kube-system")) as client:
             pending = (await check.read_problems(client)).pending
@@ -189,7 +191,7 @@ async def test_the_status_that_servicelb_left(any_kubeconfig: Path, daemon: Daem
         assert command in condition_of(item, CONDITION)["message"]
         assert command in await cluster.event("traefik", "AllocationFailed")
         assert command in finding.detail
-        await asyncio.to_thread(Kubectl(any_kubeconfig, tmp_path).run, command)
+        await asyncio.to_thread(plugin_user(any_kubeconfig, tmp_path, {"a": daemon}).run, command)
         await cluster.served("traefik", "192.0.2.0")
 
 

@@ -12,7 +12,8 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
-from support.kubernetes_page import ROOT, Kubectl, sections
+from support.kubernetes_page import ROOT, sections
+from support.plugin_user import plugin_user
 from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.services.service import ADDRESSES, RE_EVALUATE, REQUEST_RECORD, SHARING
 from weaveipam.controller.services.settings import GROUPS
@@ -82,7 +83,7 @@ async def test_the_finalizer_of_another_balancer(
 ) -> None:
     """Both Services, `check` and the manual give one command, which removes only that finalizer."""
     (documented,) = sections(ROOT / "docs/services/troubleshooting.md")["A deleted Service does not go away"]
-    command = documented.strip().replace("kubectl", "kubectl -n leftover")
+    command = documented.strip().replace("kube-system", "leftover")
     async with serving_services(any_kubeconfig, daemon, "leftover") as cluster:
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.8/29")})
         spec = {"type": "LoadBalancer", "ports": [{"port": 80}]}
@@ -99,7 +100,7 @@ async def test_the_finalizer_of_another_balancer(
         assert await warnings(cluster, deletion_s=3600) == []
         (finding,) = await warnings(cluster, deletion_s=0)
         assert (finding.kind, command in finding.cure) == ("service-finalizer-left", True)
-        await asyncio.to_thread(Kubectl(any_kubeconfig, tmp_path).run, command)
+        await asyncio.to_thread(plugin_user(any_kubeconfig, tmp_path, {"a": daemon}).run, command)
         assert (await cluster.item(SERVICES, "traefik"))["metadata"]["finalizers"] == ["example.com/backup"]
         await cluster.change(SERVICES, "traefik", metadata={"finalizers": None})
         await cluster.served("gateway", "192.0.2.8")

@@ -30,7 +30,6 @@ CONTEST_EXPIRY_S = 600.0
 """Seconds for which our addresses must stay in the status before the other controller counts as gone."""
 SHOWN_MAX = 3
 """The maximum number of foreign addresses in a message. K3s writes the addresses of all nodes."""
-_CLEAR_ARGS = """--subresource status --type merge -p '{"status":{"loadBalancer":null}}'"""
 _ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip"
 
 
@@ -121,7 +120,7 @@ def served_by_other_event(service: Service) -> Event:
     other = f"another controller ({service.writer})" if service.writer else "another controller"
     message = (
         f"{other} has served this Service first, so weaveipam leaves it alone. To change that, {_ADVICE}. "
-        "Then remove status.loadBalancer of the Service"
+        f"Then run: kubectl weaveipam take-over {service.name}"
     )
     return Event(REASON, message)
 
@@ -136,10 +135,9 @@ def foreign_status_event(service: Service, obstacle: Event | None) -> Event:
     cause = f"{other} wrote {_format_addresses(_ingress_texts(service))} into the status"
     if obstacle:
         return Event(FOREIGN_STATUS, f"{cause}, and weaveipam cannot replace that yet: {obstacle.message}")
-    namespace, name = service.key
     message = (
         f"{cause}, so weaveipam does not serve this Service. If that controller is gone, add the address to "
-        f"a pool to keep it, or get a new one: kubectl -n {namespace} patch service {name} {_CLEAR_ARGS}. "
+        f"a pool to keep it, or get a new one: kubectl weaveipam take-over {service.name} --renumber. "
         "If that controller still runs, set `without-class: ignore` in the ConfigMap weaveipam-services"
     )
     return Event(FOREIGN_STATUS, message)

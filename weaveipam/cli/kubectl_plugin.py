@@ -3,8 +3,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable
+from collections.abc import Collection
+from collections.abc import Iterable
 from collections.abc import Iterator
+from collections.abc import Mapping
 from collections.abc import Sequence
 from contextlib import contextmanager
 from contextlib import suppress
@@ -13,12 +18,14 @@ from dataclasses import field
 from functools import cached_property
 from ipaddress import IPv4Network
 from ipaddress import IPv6Network
+from ipaddress import ip_address
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 from typing import IO
 from typing import NamedTuple
 from typing import Union
+from urllib.parse import urlencode
 import argparse
 import json
 import os
@@ -97,6 +104,10 @@ class Invocation:
     def words(self) -> list[str]:
         """The positional arguments, such as the command, its subcommand and a file name."""
         return [self.arguments[index] for index in self.positions]
+
+    def arguments_after(self, words: int) -> list[str]:
+        """Returns the arguments without the first positional ones, which name the command."""
+        return [text for index, text in enumerate(self.arguments) if index not in self.positions[:words]]
 
     def set_option(self, name: str, value: str) -> None:
         """Records an option of the plugin or of kubectl. `name` is the option's long form."""
@@ -986,6 +997,358 @@ def _values_file(values: dict[str, object]) -> Iterator[str]:
         yield f"{'  ' if section else ''}{key}: {json.dumps(value)}"
 
 
+# weaveipam.kube.service_classes
+
+CLASSES = ("weaveipam.io/weaveipam", "purelb.io/purelb", "purelb.io/purelbv2")
+"""The classes that are always served. The first one is weaveipam's own."""
+CLASSLESS_KEY = "without-class"
+"""The setting that controls whether Services without a class are served."""
+OTHERS_KEY = "other-classes"
+"""The setting that lists additional classes, because Kubernetes forbids changing a Service's class."""
+
+
+def served_classes(settings: Mapping[str, str]) -> frozenset[str]:
+    """
+    Returns the classes to serve, given the data of the ConfigMap `weaveipam-services`.
+
+    An empty string in the result represents Services without a class.
+    """
+    classes = frozenset((*CLASSES, *settings.get(OTHERS_KEY, "").replace(",", " ").split()))
+    return classes if settings.get(CLASSLESS_KEY, "").strip().lower() == "ignore" else classes | {""}
+
+
+def how_to_serve(name: str) -> str:
+    """Returns instructions for making weaveipam serve a class, worded as the end of a sentence."""
+    return (
+        f"add {name} to {OTHERS_KEY} in the ConfigMap weaveipam-services, "
+        f"or to the Helm value services.settings.{OTHERS_KEY}"
+    )
+
+
+# weaveipam.kube.service_finalizers
+
+_FINALIZERS = (
+    "service.kubernetes.io/load-balancer-cleanup",  # every cloud provider, including K3s's and kube-vip's
+    "svccontroller.k3s.cattle.io/daemonset",  # older releases of K3s
+)
+
+
+def leftover_finalizers(service: dict[str, Any]) -> list[str]:
+    """Returns the finalizers of other load balancers that a Service has."""
+    return [name for name in service["metadata"].get("finalizers") or () if name in _FINALIZERS]
+
+
+def removal_command(service: dict[str, Any]) -> str:
+    """Returns the command that removes a Service's `leftover_finalizers`, and keeps its other finalizers."""
+    metadata = service["metadata"]
+    return f"kubectl weaveipam take-over {metadata['namespace']}/{metadata['name']}"
+
+
+# weaveipam.kubectl.objects
+
+def read_json(command: list[str], purpose: str) -> Any:
+    """Returns the decoded output of kubectl. If it fails, raises PluginError with "cannot PURPOSE"."""
+    result = capture(command, stderr=subprocess.PIPE)
+    if result.returncode != 0:
+        raise PluginError(f"cannot {purpose}: {result.stderr.decode(errors='replace').strip()}")
+    return json.loads(result.stdout)
+
+
+def list_objects(invocation: Invocation, path: str, **selectors: str) -> Iterator[Object]:
+    """Yields the objects at an API path, and keeps only one page of them in memory. Raises PluginError."""
+    query = {**selectors, "limit": "500"}
+    while True:
+        page = read_json(invocation.kubectl("get", f"--raw={path}?{urlencode(query)}"), f"list {path}")
+        for item in page["items"]:
+            yield {"apiVersion": page["apiVersion"], "kind": page["kind"].removesuffix("List"), **item}
+        query["continue"] = page["metadata"].get("continue", "")
+        if not query["continue"]:
+            return
+
+
+def qualified_name(item: Object) -> str:
+    """Returns an object's `NAMESPACE/NAME`."""
+    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+
+
+def status_condition(item: Object, name: str) -> Object:
+    """Returns an object's condition of this type, or an empty one."""
+    return next((entry for entry in item["status"].get("conditions", ()) if entry["type"] == name), {})
+
+
+# weaveipam.kubectl.take_over_plan
+
+ASSIGNED, FOREIGN_STATUS = "weaveipam.io/AddressAssigned", "ForeignStatus"
+KUBE_VIP_CLASS = "kube-vip.io/kube-vip-class"
+_REQUEST_KEY = re.compile(r"[/-](load[bB]alancerIPs|addresses|ips|pools|address-pool|service-group)$")
+_SHARING_KEY = re.compile(r"[/-](allow-shared-ip|sharing-key)$")
+_NO_REQUEST = {"", "0.0.0.0", "::"}  # noqa: S104 - kube-vip's placeholders for DHCP
+
+
+class ServiceStep(NamedTuple):
+    """What happens to one Service."""
+
+    service: Object
+    text: str
+    renumbers: bool = False
+    is_blocked: bool = False
+
+
+class TakeOverPlanner(NamedTuple):
+    """The facts that determine the steps."""
+
+    pools: list[Object]
+    """The pools for Services, as `weaveipam pools` prints them."""
+    classes: Collection[str]
+    node_addresses: Collection[str]
+    may_renumber: bool
+
+    def plan(self, service: Object) -> ServiceStep:
+        """Returns the step for a Service."""
+        addresses, condition = status_addresses(service), status_condition(service, ASSIGNED)
+        if (name := service["spec"].get("loadBalancerClass", "")) not in self.classes:
+            return ServiceStep(service, f"is not served: {how_to_serve(name)}", is_blocked=True)
+        if "deletionTimestamp" in service["metadata"]:
+            return ServiceStep(service, "is being deleted")
+        if not condition:
+            text = "has not been seen by the controller. To find out why: kubectl weaveipam check --all"
+            return ServiceStep(service, text, is_blocked=True)
+        if not addresses:
+            # Removing the finalizer of a deleted Service can free the address that this one waits for.
+            is_blocked = condition["reason"] not in {"AddressInUse", "Exhausted"}
+            return ServiceStep(service, f"is pending: {condition['message']}", is_blocked=is_blocked)
+        shown = ", ".join(addresses[:3]) + (" and more" if addresses[3:] else "")
+        if condition["reason"] == "TwoControllers":
+            return ServiceStep(service, f"is contested: {condition['message']}", is_blocked=True)
+        if condition["reason"] != FOREIGN_STATUS:
+            return ServiceStep(service, f"keeps {shown}")
+        if obstacle := self._find_obstacle(service, shown):
+            return ServiceStep(service, obstacle, is_blocked=True)
+        return ServiceStep(service, f"gets a new address in place of {shown}", renumbers=True)
+
+    def _find_obstacle(self, service: Object, shown: str) -> str:
+        # The controller would already have replaced the status if it could fulfil the request.
+        requests = {service["spec"].get("loadBalancerIP", ""), *_annotation_values(service, _REQUEST_KEY)}
+        if requested := ", ".join(sorted(requests - _NO_REQUEST)):
+            return f"requests {requested}, which is in no pool or is taken. Add it, or remove the request"
+        if self.may_renumber or any(address in self.node_addresses for address in status_addresses(service)):
+            return ""
+        return f"would lose {shown}. Add the address to a pool, or accept a new one with --renumber"
+
+    def find_conflicts(self, steps: list[ServiceStep]) -> Iterator[str]:
+        """Yields a message for each shared address that only one of its Services would keep."""
+        users = defaultdict(list)
+        for step in steps:
+            for address in status_addresses(step.service):
+                if not step.renumbers and address not in self.node_addresses:
+                    users[address].append(step.service)
+        for address, services in users.items():
+            if len(set(map(_sharing_group, services))) > 1:
+                yield (
+                    f"{', '.join(map(qualified_name, services))} share {address}. Give them the same "
+                    "annotation weaveipam.io/allow-shared-ip"
+                )
+
+    def find_shortages(self, steps: list[ServiceStep], services: list[Object]) -> Iterator[str]:
+        """Yields a message for each IP family in which the pools are too small, given all Services."""
+        needed: Counter[int] = Counter()
+        specs = {_sharing_group(step.service): step.service["spec"] for step in steps if step.renumbers}
+        for spec in specs.values():
+            required = 2 if spec.get("ipFamilyPolicy") == "RequireDualStack" else 1
+            needed.update(int(family[-1]) for family in spec["ipFamilies"][:required])
+        used = {entry["ip"] for item in services for entry in _ingress(item) if "ip" in entry}
+        for version, count in needed.items():
+            free = sum(_count_free(pool, used, version) for pool in self.pools if not pool["disabled"])
+            if free < count:
+                yield f"the pools have {free} of the {count} IPv{version} addresses needed. Add a range"
+
+
+def status_addresses(service: Object) -> list[str]:
+    """Returns the addresses and hostnames in a Service's status."""
+    return [entry.get("ip") or entry.get("hostname", "") for entry in _ingress(service)]
+
+
+def _ingress(service: Object) -> list[Object]:
+    return list(service["status"].get("loadBalancer", {}).get("ingress", ()))
+
+
+def _annotation_values(service: Object, pattern: re.Pattern[str]) -> list[str]:
+    return [text for key, text in service["metadata"].get("annotations", {}).items() if pattern.search(key)]
+
+
+def _sharing_group(service: Object) -> str:
+    """Returns a value that Services have in common only if they may share an address."""
+    return min(filter(None, _annotation_values(service, _SHARING_KEY)), default=qualified_name(service))
+
+
+def _count_free(pool: Object, used: Iterable[str], version: int) -> int:
+    taken = sorted(_spans([*used, *pool["excluded"], *pool["reserved"], *pool["gateways"]], version))
+    free = 0
+    for start, stop in _spans(pool["ranges"], version):
+        position = start
+        for taken_start, taken_stop in (*taken, (stop, stop)):
+            free += max(0, min(taken_start, stop) - position)
+            position = max(position, taken_stop)
+    return free
+
+
+def _spans(texts: Iterable[str], version: int) -> Iterator[tuple[int, int]]:
+    """Yields the addresses, CIDRs and `FIRST-LAST` ranges of one IP version as half-open intervals."""
+    for text in texts:
+        first, _, last = text.partition("-")
+        network = ip_network(first)
+        if network.version == version:
+            yield int(network[0]), int(ip_address(last) if last else network[-1]) + 1
+
+
+# weaveipam.kubectl.take_over
+
+ASSIGNMENT_TIMEOUT_S = 30.0
+"""Seconds after which a Service without a new address gets its old status back."""
+_HOW_TO_STOP = {
+    "ServiceLB": "Restart all K3s servers with --disable=servicelb",
+    "kube-vip": "Set svc_enable=false in its manifest",
+}
+
+
+def take_over(invocation: Invocation) -> int:
+    """Runs the command, and returns its exit status. Raises PluginError."""
+    options, cluster = _parse_take_over(invocation), Cluster(Reader(invocation))
+    settings = _read_config_map(invocation, "weaveipam-services", "confirm that Services are enabled")
+    addresses = {entry["address"] for node in cluster.nodes for entry in node["status"].get("addresses", ())}
+    planner = TakeOverPlanner(
+        _read_service_pools(invocation), served_classes(settings), addresses, options.renumber
+    )
+    services = [
+        it for it in list_objects(invocation, "/api/v1/services") if it["spec"]["type"] == "LoadBalancer"
+    ]
+    steps = [planner.plan(service) for service in _select_services(services, options.names, planner.classes)]
+    obstacles = [*planner.find_conflicts(steps), *planner.find_shortages(steps, services)]
+    for step in steps:
+        line = f"{qualified_name(step.service)} {step.text}"
+        if step.is_blocked:
+            obstacles.append(line)
+        else:
+            print(
+                line,
+                *(f"remove finalizer {it}" for it in leftover_finalizers(step.service)),
+                sep="; ",
+                flush=True,
+            )
+    obstacles += _find_cluster_obstacles(invocation, cluster)
+    if obstacles:
+        raise PluginError("\n- ".join(["nothing was changed, because:", *obstacles]))
+    if options.dry_run:
+        note("this was a dry run, so nothing was changed")
+        return 0
+    for step in steps:
+        _apply_step(invocation, step)
+    return 0
+
+
+def _parse_take_over(invocation: Invocation) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        "kubectl weaveipam take-over",
+        description="Take over the LoadBalancer Services of K3s's ServiceLB or kube-vip: replace node IPs "
+        "with addresses from a pool, and remove the old finalizers. It is safe to repeat the command.",
+        allow_abbrev=False,
+    )
+    parser.add_argument("names", nargs="*", metavar="NAMESPACE/NAME", help="default: all Services")
+    parser.add_argument("--dry-run", action="store_true", help="show the result, and change nothing")
+    parser.add_argument("--renumber", action="store_true", help="replace every address that is in no pool")
+    return parser.parse_args(invocation.arguments_after(1))
+
+
+def _read_config_map(invocation: Invocation, name: str, purpose: str) -> dict[str, str]:
+    return dict(read_json(invocation.kubectl("get", "configmap", name, "-ojson"), purpose).get("data", {}))
+
+
+def _read_service_pools(invocation: Invocation) -> list[Object]:
+    """Returns the pools for Services, including the pool for the ranges of service groups."""
+    command = invocation.in_pod(choose_pod(invocation).name, *PROGRAM, "--output=json", "pools")
+    return [
+        pool
+        for pool in read_json(command, "list the pools")
+        if pool["definition"].get("services")
+        or pool["definition"].get("labels", {}).get("weaveipam.io/managed-by") == "services"
+    ]
+
+
+def _select_services(services: list[Object], names: list[str], classes: Collection[str]) -> list[Object]:
+    """Returns the named Services, or all that belong to no third load balancer. Raises PluginError."""
+    eligible = {
+        qualified_name(service): service
+        for service in services
+        if service["spec"].get("loadBalancerClass", "") in {*classes, KUBE_VIP_CLASS}
+    }
+    if unknown := [name for name in names if name not in eligible]:
+        raise PluginError(
+            f"{unknown[0]} is not the NAMESPACE/NAME of a LoadBalancer Service that weaveipam serves"
+        )
+    return [service for name, service in eligible.items() if not names or name in names]
+
+
+def _find_cluster_obstacles(invocation: Invocation, cluster: Cluster) -> Iterator[str]:
+    for name in cluster.load_balancers:
+        if name in _HOW_TO_STOP:
+            yield f"{name} still serves Services. {_HOW_TO_STOP[name]}"
+    for item in list_objects(invocation, "/apis/apps/v1/deployments"):
+        if "kube-vip-cloud-provider" in item["metadata"]["name"] and item["spec"]["replicas"]:
+            yield f"the Deployment {qualified_name(item)} still assigns addresses. Scale it to 0 replicas"
+    if cluster.nodes and len(cluster.excluded_nodes) == len(cluster.nodes):
+        config = _read_config_map(invocation, "weaveipam", "read the configuration").get("config.toml", "")
+        if not re.search(r"^[^#\n]*\bignore_exclude_label\s*=\s*true", config, re.MULTILINE):
+            yield "no node may announce addresses. Set the Helm value services.announceFromControlPlane=true"
+    if forbidden := ", ".join(cluster.reader.forbidden):
+        yield f"you need RBAC permissions to read {forbidden}, which show whether another load balancer runs"
+
+
+def _apply_step(invocation: Invocation, step: ServiceStep) -> None:
+    if step.renumbers:
+        addresses = _renumber(invocation, step.service)
+        print(f"{qualified_name(step.service)} now has {', '.join(addresses)}", flush=True)
+    if finalizers := leftover_finalizers(step.service):
+        patch = json.dumps({"metadata": {"$deleteFromPrimitiveList/finalizers": finalizers}})
+        _call_service(invocation, "patch", step.service, f"--patch={patch}")
+
+
+def _renumber(invocation: Invocation, service: Object) -> list[str]:
+    """
+    Clears a Service's status, and returns the addresses that the controller then assigns.
+
+    Raises:
+        PluginError: it got no address. The status is restored, because kube-proxy serves only its addresses.
+    """
+    current = _write_ingress(invocation, service, None)
+    deadline, why = time.monotonic() + ASSIGNMENT_TIMEOUT_S, "the controller does not respond"
+    while time.monotonic() < deadline:
+        time.sleep(0.2)
+        current = _call_service(invocation, "get", service)
+        condition = status_condition(current, ASSIGNED)
+        if condition.get("status") == "True":
+            return status_addresses(current)
+        if condition.get("reason", FOREIGN_STATUS) != FOREIGN_STATUS:
+            why = condition["message"]
+            break
+    _write_ingress(invocation, current, service["status"]["loadBalancer"]["ingress"])
+    raise PluginError(f"{qualified_name(service)} got no address, so its old status is restored: {why}")
+
+
+def _write_ingress(invocation: Invocation, service: Object, ingress: list[Object] | None) -> Object:
+    """Replaces the addresses in a Service's status. Raises PluginError if the Service has changed."""
+    metadata = {"resourceVersion": service["metadata"]["resourceVersion"]}
+    patch = json.dumps({"metadata": metadata, "status": {"loadBalancer": {"ingress": ingress}}})
+    return _call_service(
+        invocation, "patch", service, "--subresource=status", "--type=merge", f"--patch={patch}"
+    )
+
+
+def _call_service(invocation: Invocation, verb: str, service: Object, *flags: str) -> Object:
+    namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
+    command = invocation.kubectl(verb, "service", name, f"--namespace={namespace}", "-ojson", *flags)
+    return dict(read_json(command, f"{verb} Service {namespace}/{name}"))
+
+
 # weaveipam.kubectl.ui
 
 _UI_SCRIPT = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
@@ -1028,6 +1391,194 @@ def _spawn(command: list[str]) -> Iterator[IO[str]]:
             process.terminate()
 
 
+# weaveipam.kubectl.whereabouts
+
+NODE_TIMEOUT_S = 300.0
+"""The maximum duration of the import on one node, because `kubectl exec` hangs if the node loses power."""
+_IP_POOLS = "/apis/whereabouts.cni.cncf.io/v1alpha1/ippools"
+_NADS = "/apis/k8s.cni.cncf.io/v1/network-attachment-definitions"
+_NETWORK_STATUS = "k8s.v1.cni.cncf.io/network-status"
+
+
+def import_whereabouts(invocation: Invocation) -> int:
+    """Runs `import whereabouts --all-nodes`, and returns its exit status. Raises PluginError."""
+    parser = argparse.ArgumentParser(
+        "kubectl weaveipam import whereabouts",
+        description="Import the addresses of whereabouts on all nodes, and free those that no pod uses.",
+        allow_abbrev=False,
+    )
+    parser.add_argument("--all-nodes", action="store_true", required=True)
+    parser.add_argument("--dry-run", action="store_true", help="show the result, and change nothing")
+    parser.add_argument("--timeout", type=float, default=180, help="seconds to wait for terminating pods")
+    for name in ("--cni-network", "--ifname", "--network"):
+        parser.add_argument(
+            name,
+            metavar="NAME",
+            dest="passed",
+            action="append",
+            default=[],
+            type=f"{name}={{}}".format,
+            help="passed to the import on each node",
+        )
+    options = parser.parse_args(invocation.arguments_after(2))
+    if invocation.node:
+        parser.error("use either --node or --all-nodes")
+    _WhereaboutsImport(invocation, options).run()
+    return 0
+
+
+class _WhereaboutsImport:
+    """One run of the command."""
+
+    def __init__(self, invocation: Invocation, options: argparse.Namespace) -> None:
+        self._invocation, self._options = invocation, options
+        path = f"/api/v1/namespaces/{invocation.namespace}/pods"
+        daemons = list_objects(invocation, path, labelSelector="app.kubernetes.io/name=weaveipam")
+        self._daemons = {pod["spec"]["nodeName"]: pod for pod in daemons if "nodeName" in pod["spec"]}
+        if not self._daemons:
+            raise PluginError(f"there is no daemon in namespace {invocation.namespace}. Install weaveipam")
+        if not options.dry_run:
+            self._require_replaced()
+        # Listing the pods first ensures that the IPPools have an entry for each of their addresses.
+        self._pods = self._list_pods()
+        self._sources = [*list_objects(invocation, _IP_POOLS), *list_objects(invocation, _NADS)]
+        entries = (item.get("spec", {}).get("allocations") or {} for item in self._sources)
+        self._holders = {entry.get("podref") for by_offset in entries for entry in by_offset.values()}
+        """The pods that whereabouts has given addresses, as `NAMESPACE/NAME`."""
+        self._printed: set[str] = set()
+
+    def run(self) -> None:
+        by_node = defaultdict(list)
+        for pod in self._pods:
+            by_node[pod["spec"]["nodeName"]].append(pod)
+        busy = {pod["spec"]["nodeName"] for pod in self._pods if qualified_name(pod) in self._holders}
+        # Each import rewrites the pools' reservations, so concurrent imports would undo each other's work.
+        nodes = sorted({*busy, *self._daemons})
+        if failed := [node for node in nodes if not self._import_node(node, by_node[node])]:
+            raise PluginError(f"the import fails on {', '.join(failed)}. Fix the cause, and repeat it")
+        if self._options.dry_run:
+            return
+        holders = self._await_ending_pods()
+        report = self._call(nodes[-1], holders, "--finish")
+        print(f"addresses freed because no pod uses them: {len(report['freed'])}")
+        if ending := [qualified_name(pod) for pod in holders if pod["is_ending"]]:
+            raise PluginError(
+                f"these pods are terminating or have no sandbox, and keep their old addresses: "
+                f"{', '.join(ending)}. Repeat the import when they are deleted or running again"
+            )
+
+    def _require_replaced(self) -> None:
+        """Raises PluginError if whereabouts can still allocate, which would cause duplicate IPs."""
+        for item in list_objects(self._invocation, "/apis/apps/v1/daemonsets"):
+            if "whereabouts" in item["metadata"]["name"]:
+                raise PluginError(f"whereabouts still runs. Delete the DaemonSet {qualified_name(item)}")
+        for node, pod in self._daemons.items():
+            if status_condition(pod, "Ready").get("status") == "True" and not _replaces_whereabouts(pod):
+                raise PluginError(
+                    f"{node} still has the whereabouts binary. Set the Helm value "
+                    "secondaryNetworks.replaceWhereabouts=true, and wait for the rollout"
+                )
+
+    def _list_pods(self) -> list[Object]:
+        pods = list_objects(self._invocation, "/api/v1/pods", fieldSelector="spec.nodeName!=")
+        return [_reduce_pod(pod) for pod in pods]
+
+    def _await_ending_pods(self) -> list[Object]:
+        """Returns the pods that have entries, as soon as none of them is ending or the timeout expires."""
+        deadline = time.monotonic() + self._options.timeout
+        while True:
+            holders = [pod for pod in self._list_pods() if qualified_name(pod) in self._holders]
+            ending = [qualified_name(pod) for pod in holders if pod["is_ending"]]
+            if not ending or time.monotonic() >= deadline:
+                return holders
+            self._print_once(f"waiting for pod {ending[0]} to give up its addresses")
+            time.sleep(3)
+
+    def _import_node(self, node: str, pods: list[Object]) -> bool:
+        """Imports a node's addresses, prints the result, and returns whether everything was imported."""
+        try:
+            report = self._call(node, pods, *(["--dry-run"] if self._options.dry_run else []))
+        except PluginError as error:
+            note(str(error))
+            return False
+        failures = [row for row in (*report["pools"], *report["addresses"]) if row["outcome"] == "failed"]
+        for pool in report["pools"]:
+            self._print_once(f"pool {pool['name']}: {', '.join(pool['ranges'])}")
+        for row in (*report["pools"], *failures):
+            if row["detail"]:
+                self._print_once(f"{row.get('where') or row['name']}: {row['detail']}")
+        verb = "would be imported" if self._options.dry_run else "imported"
+        print(f"{node}: {report['taken']} {verb}, {report['held']} imported earlier", flush=True)
+        return not failures
+
+    def _call(self, node: str, pods: list[Object], *flags: str) -> Object:
+        """Runs the import in a node's daemon pod, and returns its report. Raises PluginError."""
+        daemon = self._daemons.get(node)
+        if not daemon or status_condition(daemon, "Ready").get("status") != "True":
+            raise PluginError(f"{node} has no ready weaveipam pod")
+        command = [*PROGRAM, "--output=json", "import", "whereabouts", "-", f"--node={node}", *flags]
+        command += self._options.passed
+        try:
+            result = subprocess.run(  # noqa: S603 - no shell is involved
+                self._invocation.in_pod(daemon["metadata"]["name"], *command, flags=("--stdin",)),
+                # The import rejects an input without any pod.
+                input=json.dumps([*self._sources, *(pods or [daemon])]),
+                capture_output=True,
+                text=True,
+                timeout=NODE_TIMEOUT_S,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            raise PluginError(f"{node} did not respond within {NODE_TIMEOUT_S:g} seconds") from None
+        with suppress(ValueError):
+            report: Object = json.loads(result.stdout)
+            if result.returncode == 0 or "addresses" in report:
+                return report
+        raise PluginError(f"{node}: {result.stderr.strip()}")
+
+    def _print_once(self, line: str) -> None:
+        if line not in self._printed:
+            self._printed.add(line)
+            print(line, flush=True)
+
+
+def _replaces_whereabouts(daemon: Object) -> bool:
+    installers = daemon["spec"].get("initContainers", ())
+    return any("--replace-whereabouts" in container.get("args", ()) for container in installers)
+
+
+def _reduce_pod(pod: Object) -> Object:
+    """Returns the fields of a pod that the import reads, and `is_ending`."""
+    metadata = pod["metadata"]
+    annotations = {_NETWORK_STATUS: metadata.get("annotations", {}).get(_NETWORK_STATUS)}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {
+            "namespace": metadata["namespace"],
+            "name": metadata["name"],
+            "annotations": annotations,
+        },
+        "spec": {"nodeName": pod["spec"]["nodeName"]},
+        "status": {key: pod["status"].get(key) for key in ("phase", "podIP")},
+        "is_ending": _is_ending(pod),
+    }
+
+
+def _is_ending(pod: Object) -> bool:
+    """Returns whether a pod's sandbox may have had its CNI DEL, although the pod shows its addresses."""
+    phase = pod["status"].get("phase")
+    if phase in {"Succeeded", "Failed"}:
+        return False
+    if "deletionTimestamp" in pod["metadata"]:
+        return True
+    # The kubelet reports a final phase only after it has stopped the sandbox.
+    states = [container.get("state", {}) for container in pod["status"].get("containerStatuses", ())]
+    if pod["spec"].get("restartPolicy") != "Always" and states and all("terminated" in it for it in states):
+        return True
+    return phase == "Running" and status_condition(pod, "PodReadyToStartContainers").get("status") == "False"
+
+
 # weaveipam.kubectl.main
 
 HELP = """\
@@ -1048,6 +1599,9 @@ To list them: kubectl options
 
 These commands use your workstation:
   preflight FEATURE...   Read the cluster, and print the command that installs weaveipam.
+  take-over [--dry-run]  Take over the Services of K3s's ServiceLB or kube-vip.
+  import whereabouts --all-nodes [--dry-run]
+                         Import the addresses of whereabouts on every node.
   ui [--port N]          Open the web UI in your browser.
   backup [FILE]          Write a backup to FILE.
   backup restore FILE    Restore the backup in FILE.
@@ -1100,6 +1654,10 @@ def main() -> int:
             return 0
         if invocation.words[:1] == ["preflight"]:
             return preflight(invocation)
+        if invocation.words[:1] == ["take-over"]:
+            return take_over(invocation)
+        if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
+            return import_whereabouts(invocation)
         return run(invocation)
     except PluginError as error:
         note(str(error))

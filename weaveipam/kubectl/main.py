@@ -20,7 +20,9 @@ from weaveipam.kubectl.invocation import (
 )
 from weaveipam.kubectl.pods import choose_pod
 from weaveipam.kubectl.preflight.command import preflight
+from weaveipam.kubectl.take_over import take_over
 from weaveipam.kubectl.ui import open_ui
+from weaveipam.kubectl.whereabouts import import_whereabouts
 
 HELP = """\
 Usage: kubectl weaveipam [OPTIONS] COMMAND [ARGS]...
@@ -40,6 +42,9 @@ To list them: kubectl options
 
 These commands use your workstation:
   preflight FEATURE...   Read the cluster, and print the command that installs weaveipam.
+  take-over [--dry-run]  Take over the Services of K3s's ServiceLB or kube-vip.
+  import whereabouts --all-nodes [--dry-run]
+                         Import the addresses of whereabouts on every node.
   ui [--port N]          Open the web UI in your browser.
   backup [FILE]          Write a backup to FILE.
   backup restore FILE    Restore the backup in FILE.
@@ -92,6 +97,10 @@ def main() -> int:
             return 0
         if invocation.words[:1] == ["preflight"]:
             return preflight(invocation)
+        if invocation.words[:1] == ["take-over"]:
+            return take_over(invocation)
+        if invocation.words[:2] == ["import", "whereabouts"] and "--all-nodes" in invocation.arguments:
+            return import_whereabouts(invocation)
         return run(invocation)
     except PluginError as error:
         note(str(error))

@@ -104,6 +104,30 @@ async def test_services_keep_their_addresses(any_kubeconfig: Path, daemon: Daemo
         await cluster.eventually(lambda: len(cluster.keys()) == 7)
 
 
+async def test_the_status_outranks_stale_records(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """After a rollback, Services keep what MetalLB gave them, unless another Service has that address too."""
+    async with serving_services(any_kubeconfig, daemon, "again") as cluster:
+        daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": ["192.0.2.0/28"], "services": "local"})
+        for number, name in enumerate(("a", "b", "c", "evicted", "cleared", "duplicate", "same")):
+            await cluster.service(name)
+            await cluster.served(name, f"192.0.2.{number}")
+        await cluster.stop()
+        await cluster.service("new")
+        given = {"a": 1, "b": 2, "c": 0, "new": 3, "duplicate": 6, "same": 6}
+        for name, number in given.items():
+            await cluster.give(name, f"192.0.2.{number}")
+        for name in ("evicted", "cleared"):
+            await cluster.give(name)
+
+        cluster.start()
+
+        expected = given | {"cleared": 4, "duplicate": 5, "evicted": 7}
+        keys = {f"service/again/{name}/192.0.2.{number}" for name, number in expected.items()}
+        await cluster.eventually(lambda: cluster.keys().keys() == keys)
+        for name, number in expected.items():
+            await cluster.served(name, f"192.0.2.{number}")
+
+
 async def test_a_class_is_adopted(any_kubeconfig: Path, daemon: Daemon) -> None:
     """
     Services of another class get an event that names the setting that adopts the class.

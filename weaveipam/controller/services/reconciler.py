@@ -239,8 +239,7 @@ class ServiceReconciler:
 
     async def _serve(self, service: Service) -> Result:
         """Reconciles a Service for which this controller is responsible."""
-        catalog = self._inventory.state_for(service).catalog
-        if service.is_replaced and self._contests.accepts(service, catalog):
+        if service.is_replaced and self._may_adopt_status(service):
             # Another controller wrote addresses from our groups. Dropping our record adopts them.
             status = {"conditions": service.without_record().item["status"]["conditions"]}
             service = await self._patch(service, {"status": status}, "status")
@@ -268,6 +267,8 @@ class ServiceReconciler:
             self._enqueue(other.key)  # it has not changed, so nothing else would reconcile it
         if service.sharing_key:
             await self._warn_of_sharing_conflicts(service, plan)
+        # The allocation of such an address keeps the other Service's key until that record is gone.
+        plan.topics += map(topics.address, shared_addresses.inherited_addresses(service, self._table))
         retry_s = await self._allocate_existing(service, plan)
         if plan.external_request and not plan.wait:
             return _result(plan, 0)  # a dual-stack Service may need a second request to its IPAM
@@ -275,6 +276,12 @@ class ServiceReconciler:
         if is_degraded or any(note.reason == DRAINING for note in plan.notes):
             delays_s.append(REPEAT_S)  # events expire, so the warning is repeated
         return _result(plan, min(delays_s, default=None))
+
+    def _may_adopt_status(self, service: Service) -> bool:
+        """Returns whether the addresses that another controller wrote take precedence over our record."""
+        if shared_addresses.has_duplicate_status(service, self._table):
+            return False
+        return self._contests.accepts(service, self._inventory.state_for(service).catalog)
 
     async def _plan_and_allocate(self, service: Service) -> tuple[Service, ServicePlan] | None:
         """

@@ -181,6 +181,10 @@ class Service:
         """The addresses in `status.loadBalancer`, regardless of which controller wrote them."""
         return parse_ips(entry.get("ip", "") for entry in self.ingress)
 
+    def has_lost(self, ip: AddressRange) -> bool:
+        """Returns whether this controller assigned an address that is no longer in the status."""
+        return self.is_replaced and ip in self.addresses and ip not in self.written
+
     @property
     def writer(self) -> str:
         """The field manager that wrote `status.loadBalancer`, or an empty string if it is unknown."""

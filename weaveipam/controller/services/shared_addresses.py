@@ -144,9 +144,11 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
     resolves duplicates that come from a race, such as a sharing key that changes while another Service joins,
     or a former leader's late write.
     """
-    if not other.may_move_name or ip not in other.addresses or ip not in service.addresses:
+    if ip not in service.addresses or _have_common_key(service, other):
         return False
-    if service.sharing_key and service.sharing_key == other.sharing_key:
+    if _is_superseded(service, other, ip, table):
+        return True
+    if not other.may_move_name or ip not in other.addresses or _is_superseded(other, service, ip, table):
         return False
 
     def rank(user: Service) -> tuple[bool, bool, str, str]:
@@ -154,6 +156,35 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
         return not is_allocated, user.request_changed, user.metadata.get("creationTimestamp", ""), user.name
 
     return rank(other) < rank(service)
+
+
+def _have_common_key(first: Service, second: Service) -> bool:
+    return bool(first.sharing_key) and first.sharing_key == second.sharing_key
+
+
+def _is_superseded(service: Service, other: Service, ip: AddressRange, table: AddressTable) -> bool:
+    """
+    Returns whether only our record gives `service` an address, while clients reach `other` there.
+
+    A node's address proves nothing, because ServiceLB writes it into the status of every Service.
+    """
+    return service.has_lost(ip) and ip in other.written and ip not in table.node_addresses
+
+
+def has_duplicate_status(service: Service, table: AddressTable) -> bool:
+    """Returns whether an address in the Service's status is also in that of an unrelated Service."""
+    return any(
+        ip in other.written and not _have_common_key(service, other)
+        for ip in service.written
+        for other in other_users(service, ip, table)
+    )
+
+
+def inherited_addresses(service: Service, table: AddressTable) -> Iterator[AddressRange]:
+    """Yields the Service's addresses that are still in the stale record of another Service."""
+    for ip in service.addresses:
+        if any(other.has_lost(ip) for other in other_users(service, ip, table)):
+            yield ip
 
 
 def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:

@@ -115,6 +115,8 @@ class Segment:
         """Nodes whose link passes no frames, while their gossip uses another network."""
         self.stalled: set[str] = set()
         """Nodes whose `weaveipam routes` gets no processor time."""
+        self.speakers: dict[Address, str] = {}
+        """The node on which another load balancer responds for each address."""
         self.packets = dict.fromkeys([*names, ""], 0)
         """The number of node probes that each host has sent or responded to."""
         self.elections = self.publications = 0
@@ -292,7 +294,10 @@ class Segment:
         steps = processes.claims.step(choices_in(processes.response), held, (), processes.responses, now)
         others = [other for other in self.names if other != name and self.reaches(name, other)]
         processes.responses = {
-            key: other for key in steps.to_probe for other in others if key in self._held[other]
+            key: other
+            for key in steps.to_probe
+            for other in others
+            if key in self._held[other] or self.speakers.get(key) == other
         }
         self._set_held(
             name,

@@ -10,6 +10,7 @@ import pytest
 
 from ring.ring import Peer
 from support.failover import Segment
+from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
 from weaveipam.core.protocol.requests.status import MemberList, MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
@@ -344,3 +345,20 @@ def test_drawn_events(seed: int) -> None:
             assert address in map(segment.addresses.get, services), (event, segment.changes)
             assert counts[address] > event.startswith("power"), (event, segment.changes)
         assert_calm(segment)
+
+
+@pytest.mark.slow
+@pytest.mark.computes
+def test_addresses_stay_on_the_node_of_the_previous_load_balancer() -> None:
+    """Only the node whose speaker responds takes the addresses, even more than a profile can report."""
+    segment, services = Segment("abc"), [f"s{number}" for number in range(CONFLICTS_MAX + 6)]
+    for service in services:
+        segment.add_service(service, "b")
+        segment.speakers[segment.addresses[service]] = "a"
+
+    segment.run(5)
+    assert {"a"} == set(map(segment.holders, services))
+    segment.speakers.clear()
+    segment.run(10)
+
+    assert {("a", "takes")} == {change[1:3] for change in segment.changes}

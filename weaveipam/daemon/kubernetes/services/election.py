@@ -392,6 +392,8 @@ class NodeElection:
         node = self._elect_on(segment, choice.address, services, failures)
         if node is None:
             return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
+        if self._inherits(choice.address, services, segment, node):
+            node = self._me
         choice = choice._replace(
             chosen=node,
             device=segment.devices[node],
@@ -399,6 +401,27 @@ class NodeElection:
             is_fast=rule.is_fast,
         )
         return self._apply_probes(choice, node, segment, services)
+
+    def _inherits(
+        self, address: str, services: Sequence[AnnouncedService], segment: Segment, elected: str
+    ) -> bool:
+        """
+        Returns whether another program on this node, such as MetalLB, responds for an address that may stay.
+
+        This node then elects itself, and becomes the incumbent. The other daemons keep choosing `elected`
+        until then, because that node's probes are the only evidence.
+        """
+        hardware = self._profiles[elected].conflicts.get(_parse_address(address), "")
+        return (
+            self.presence.names.get(hardware) == self._me
+            and self._is_undeclared_holder(address, segment, self._me, elected)
+            and self._stays_with_holder(address, services, segment, self._me, elected)
+        )
+
+    def _is_undeclared_holder(self, address: str, segment: Segment, holder: str, elected: str) -> bool:
+        """Returns whether a node that responds for an address lacks only the term to be its incumbent."""
+        has_term = not self._terms.get(address, {}).keys().isdisjoint((holder, elected))
+        return segment.supports_incumbents and holder in segment.steady and not has_term
 
     def _elect_on(
         self, segment: Segment, address: str, services: Sequence[AnnouncedService], failed: Collection[str]
@@ -436,9 +459,7 @@ class NodeElection:
         absent, or because the profile that lists the address has not arrived yet.
         """
         terms = self._terms.get(address, {})
-        is_profile_late = (
-            segment.supports_incumbents and holder in segment.steady and not terms.keys() & {holder, node}
-        )
+        is_profile_late = self._is_undeclared_holder(address, segment, holder, node)
         has_failed = holder in self._failures.get(_parse_address(address), {})
         if (
             has_failed

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.findings import Audit, Find, FindRestarting
-from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
+from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW, PollAnnouncements, Preview
 from weaveipam.daemon.http.application import SOCKETS, application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import AUDIT, FIND, FIND_RESTARTING
@@ -63,6 +63,7 @@ class ApiSources(NamedTuple):
     """The latest report from `weaveipam netbox sync`."""
     audit: Audit
     find_restarting: FindRestarting
+    preview: Preview | None
 
     def attach(self, app: web.Application) -> None:
         """
@@ -73,6 +74,7 @@ class ApiSources(NamedTuple):
         app[WAIT_FOR_BATCH], app[ANNOUNCEMENTS] = self.wait_for_batch, self.announcements
         app[CHANGES], app[POOL_CHANGES] = self.changes, self.pool_changes
         app[FIND], app[AUDIT], app[FIND_RESTARTING] = self.find, self.audit, self.find_restarting
+        app[PREVIEW] = self.preview
 
 
 async def open_listeners(

@@ -300,6 +300,7 @@ def _api_sources(driver: Driver, kubernetes: KubernetesParts) -> ApiSources:
         NetBoxReport(),
         kubernetes.audit,
         kubernetes.find_restarting,
+        kubernetes.preview,
     )
 
 

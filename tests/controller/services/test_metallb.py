@@ -175,10 +175,14 @@ async def test_the_steps_of_the_guide(own_api_server: ApiServer, daemon: Daemon,
     plugin = tmp_path / "kubectl-weaveipam"
     plugin.write_text(f'#!/bin/sh\nexec {sys.executable} -m weaveipam --socket {daemon.socket} "$@"\n')
     plugin.chmod(0o755)
-    steps = iter(sections(ROOT / "docs" / "services" / "migration.md")["Migrate from MetalLB"])
+    guide = sections(ROOT / "docs" / "services" / "migration.md")
+    _, preview, take_over, stop_speakers = guide["Migrate from MetalLB"]
+    helm = "helm upgrade --install weaveipam deploy/helm/weaveipam -n kube-system"
+    helm += " --set podNetwork.enabled=false,services.enabled=true"
+    workloads = "kubectl -n metallb-system get deploy,ds,l2advertisements -o jsonpath={.items[*].spec}"
 
-    async def follow() -> str:
-        lines = [line for line in next(steps).splitlines() if " rollout " not in line]
+    async def follow(commands: str) -> str:
+        lines = [line for line in commands.splitlines() if " rollout " not in line]
         return await asyncio.to_thread(user.run, "\n".join(lines))
 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin:
@@ -192,7 +196,8 @@ async def test_the_steps_of_the_guide(own_api_server: ApiServer, daemon: Daemon,
             spec = {"selector": {"matchLabels": {"a": "b"}}, "template": pod}
             await admin.create(kind, {"metadata": {"name": name}, "spec": spec}, "metallb-system")
 
-        await follow()
+        original = user.run(workloads)
+        await follow(helm)
         config = yaml.safe_load(own_api_server.kubeconfig.read_text())
         token = user.run("kubectl -n kube-system create token weaveipam-controller").strip()
         config["users"][0]["user"] = {"token": token}
@@ -203,14 +208,17 @@ async def test_the_steps_of_the_guide(own_api_server: ApiServer, daemon: Daemon,
             try:
                 for name, (_, addresses) in SERVICES.items():
                     assert addresses_of(await cluster.waits(name, service_status.FOREIGN_STATUS)) == addresses
-                assert "add metallb to other-classes" in await follow()
-                await follow()
+                assert "add metallb to other-classes" in await follow(preview)
+                await follow(f"{helm},services.settings.other-classes=metallb")
                 await cluster.waits("classed", service_status.FOREIGN_STATUS)
-                await follow()
+                assert "cannot check the announcements" in await asyncio.to_thread(
+                    user.run, take_over, fails=True
+                )
                 for name, (_, addresses) in {**SERVICES, "classed": ({}, ["192.0.3.9"])}.items():
                     await cluster.served(name, *addresses)
-                await follow()
+                await follow(stop_speakers)
             finally:
                 await cluster.stop()
-    assert next(steps, None) is None
-    assert not user.run("kubectl -n metallb-system get deployment,daemonset -o name")
+    assert original != user.run(workloads)
+    await follow("".join(guide["Roll back to MetalLB"]))
+    assert original == user.run(workloads)

@@ -237,7 +237,8 @@ def from_whereabouts(
     help="Give layer 2 pools the mode layer2 instead of local. Like MetalLB, nodes then add the "
     "addresses to no interface.",
 )
-def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool) -> None:
+@click.option("--wait", is_flag=True, help="Wait until weaveipam announces the addresses of all Services.")
+def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: bool) -> None:
     """
     Import MetalLB's address pools as pools for Services.
 
@@ -246,14 +247,17 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool) -> None
     resources. Without a file, the command reads them from the API server, using your kubeconfig or the pod's
     service account. It lists the resources and settings that have no weaveipam equivalent, and the load
     balancer classes that you need to configure.
+
+    The command also shows which node will announce each address, and exits with 1 if none will.
     """
     with _with_advice("metallb"):
         objects = _load_objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS))
         if not files:
             with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _load_objects((), {"Service": ("v1",)})
+                objects += _load_objects((), {metallb.L2_STATUS: metallb.VERSIONS})
         conversion = metallb.read_metallb(objects, layer2=layer2)
-    create_pools(conversion, dry_run=dry_run)
+    create_pools(conversion, dry_run=dry_run, wait=wait and not dry_run)
 
 
 def _load_objects(files: Sequence[Any], api_versions: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:

@@ -88,4 +88,4 @@ def _plural(kind: str) -> str:
     """Returns the resource name of a kind as used in URLs, such as `network-attachment-definitions`."""
     if kind == "NetworkAttachmentDefinition":
         return "network-attachment-definitions"
-    return "communities" if kind == "Community" else f"{kind.lower()}s"
+    return {"Community": "communities", "ServiceL2Status": "servicel2statuses"}.get(kind, f"{kind.lower()}s")

@@ -16,6 +16,7 @@ from ring.address import Family, Range, union
 from weaveipam.cli.cluster_requests import require_current_pools
 from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
 from weaveipam.cli.imports.addresses import POOL_COLUMNS, Outcome
+from weaveipam.cli.imports.announcers import find_announcers
 from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, CREATED, EXISTS
 from weaveipam.cli.output import Table, emit
 from weaveipam.config.pools import parse_pool
@@ -54,19 +55,22 @@ class _ExistingPools:
         return [self.by_name[name] for name in sorted(names)]
 
 
-def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
+def create_pools(conversion: Conversion, *, dry_run: bool, wait: bool) -> None:
     """
     Creates the missing pools, and prints the results. Existing pools are never changed.
 
+    With `wait`, it returns only when weaveipam announces the addresses of the pools' Services.
+
     Raises:
-        Failure: a pool could not be created, or the daemon is not ready.
+        Failure: a pool could not be created, no node will announce an address, or the daemon is not ready.
     """
     if not dry_run:
         require_current_pools(CONSENSUS_TIMEOUT_S)
     existing = _ExistingPools()
-    for document in ask("GET", "/v1/pools"):
+    definitions = {document["name"]: document["definition"] for document in ask("GET", "/v1/pools")}
+    for definition in definitions.values():
         with suppress(ValueError):  # if this pool is skipped, the daemon still rejects any overlap with it
-            existing.add(parse_pool(document["definition"]))
+            existing.add(parse_pool(definition))
     rows = []
     for table in conversion.pools:
         outcome, detail = _create(table, existing, dry_run=dry_run)
@@ -74,18 +78,26 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
         rows.append({**row, "detail": detail or None, "definition": table})
     gaps = [gap._asdict() for gap in conversion.gaps]
     created = sum(row["outcome"] == CREATED for row in rows)
+    usable = (definitions.get(it["name"], it["definition"]) for it in rows if it["outcome"] != Outcome.FAILED)
+    announcers = find_announcers(usable, conversion.speakers, wait=wait)
+    facts = dict(conversion.facts)
+    if announcers.error:
+        facts["announcements"] = f"not checked: {announcers.error}"
+    document = {"dry_run": dry_run, "facts": facts, "pools": rows, "no_equivalent": gaps}
     emit(
-        {"dry_run": dry_run, "facts": dict(conversion.facts), "pools": rows, "no_equivalent": gaps},
+        {**document, "announcements": announcers.rows},
         Table(POOL_COLUMNS, rows),
         *([Table(GAP_COLUMNS, gaps)] if gaps else []),
+        *announcers.tables(),
         facts={
-            **conversion.facts,
+            **facts,
             "would be created" if dry_run else "created": created,
             "no equivalent": len(gaps),
         },
     )
     if failed := [row["name"] for row in rows if row["outcome"] == Outcome.FAILED]:
         raise Failure(f"these pools {'would not be' if dry_run else 'were not'} created: {', '.join(failed)}")
+    announcers.require_announced(dry_run=dry_run, has_waited=wait)
 
 
 def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool) -> tuple[str, str]:

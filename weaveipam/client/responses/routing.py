@@ -156,6 +156,26 @@ class Announcement(TypedDict):
     """The ports of the Services, such as `80/TCP`. Null if unknown."""
 
 
+class AnnouncementPreview(TypedDict):
+    """How weaveipam will announce an address that it takes over from another load balancer."""
+
+    address: str
+    """The Service address."""
+    services: list[str]
+    """The Services that use the address, as `NAMESPACE/NAME`."""
+    speaker: str | None
+    """The node from which the other load balancer announces the address, if that is known."""
+    node: str | None
+    """The node that will respond to ARP or NDP for a layer 2 address."""
+    state: str
+    """
+    `announced`, `expected` (soon after the pools exist), `idle` (nothing to announce), `foreign` (in none of
+    the pools), `blocked` (no node can announce it) or `disabled` (weaveipam serves no Services).
+    """
+    why: str
+    """The explanation of `state` and `node`."""
+
+
 class CalicoDetection(TypedDict):
     """How Calico detects this node's address in one IP family."""
 

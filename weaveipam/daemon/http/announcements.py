@@ -10,22 +10,25 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from ipaddress import ip_address
 from typing import TypeAlias
 
 from aiohttp import web
 
+from weaveipam.client.responses import AnnouncementPreview
+from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_document
 from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.events import RecentEvents
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import reply
-from weaveipam.errors import RequestError
+from weaveipam.daemon.http.replies import as_json, reply
+from weaveipam.errors import RequestError, WeaveipamError
 
 PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float, str | None], Awaitable[bytes]]
 """
@@ -37,6 +40,10 @@ version differs or the timeout expires.
 """
 ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
 """The application key for the source of announcements. If it is unset, the daemon reports no Services."""
+Preview: TypeAlias = Callable[[Sequence[Pool], Mapping[str, str]], Awaitable[list[AnnouncementPreview]]]
+"""Predicts the announcements for some pools, given the node that announces each Service now."""
+PREVIEW: web.AppKey[Preview | None] = web.AppKey("preview")
+_WITHOUT_KUBERNETES = "this daemon runs without --kubernetes, so it has no information about Services"
 
 
 class _ReportParser:
@@ -63,9 +70,11 @@ class _ReportParser:
 
 
 def routes() -> list[web.RouteDef]:
-    """Returns the GET and POST routes for `/v1/announcements`."""
+    """Returns the routes under `/v1/announcements`."""
     return routes_of(
-        get_announcements=_get_announcements, report_node=partial(_report_profile, _ReportParser())
+        get_announcements=_get_announcements,
+        report_node=partial(_report_profile, _ReportParser()),
+        preview_announcements=_preview,
     )
 
 
@@ -98,6 +107,21 @@ async def _report_profile(parser: _ReportParser, request: web.Request, query: Fi
     return await _reply(request, report, None, 0, query["since"])
 
 
+async def _preview(request: web.Request, _query: Fields) -> web.Response:
+    try:
+        document = json.loads(await request.read())
+        pools = [parse_pool(dict(table)) for table in document["pools"]]
+        speakers = {service: str(node) for service, node in dict(document["speakers"]).items()}
+    except (ValueError, TypeError, KeyError, RecursionError) as error:
+        raise RequestError(f"the body must have valid `pools` and `speakers`: {error}") from None
+    if (preview := request.app.get(PREVIEW)) is None:
+        return await reply(Refusal(Reason.NOT_FOUND, _WITHOUT_KUBERNETES))
+    try:
+        return as_json(await preview(pools, speakers))
+    except WeaveipamError as error:
+        return await reply(Refusal(Reason.NOT_READY, f"the daemon cannot read the Services: {error}"))
+
+
 async def _reply(
     request: web.Request, report: NodeProfile | None, after: str | None, wait_s: float, since: str | None
 ) -> web.Response:
@@ -109,8 +133,7 @@ async def without_kubernetes(
     _profile: NodeProfile | None, after: str | None, wait_s: float, since: str | None
 ) -> bytes:
     """Reports no Services. This is the `PollAnnouncements` of a daemon that runs outside Kubernetes."""
-    why = "this daemon runs without --kubernetes, so it has no information about Services"
-    table = AnnouncementTable(Summary("", known=True, why=why))
+    table = AnnouncementTable(Summary("", known=True, why=_WITHOUT_KUBERNETES))
     if after == table.version:
         await asyncio.sleep(wait_s)
     return table.encode(since)

@@ -556,6 +556,14 @@ _INTERNAL = {
         body=Body("NodeReport"),
         is_internal=True,
     ),
+    "preview_announcements": Operation(
+        "POST /v1/announcements/preview",
+        list[responses.AnnouncementPreview],
+        "Predict which node would announce the address of each LoadBalancer Service if some pools existed.",
+        body=Body("PreviewRequest"),
+        refusals=(404,),
+        is_internal=True,
+    ),
     "report_unserved": Operation(
         "PUT /v1/controller/problems",
         list[responses.Problem],

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import NamedTuple
 
 from weaveipam.client.responses import CalicoDetection
@@ -19,7 +20,7 @@ from weaveipam.daemon.findings import (
     find_none_restarting,
     find_nothing,
 )
-from weaveipam.daemon.http.announcements import PollAnnouncements, without_kubernetes
+from weaveipam.daemon.http.announcements import PollAnnouncements, Preview, without_kubernetes
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
 from weaveipam.daemon.kubernetes.check.checker import Checker
@@ -32,6 +33,7 @@ from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.services.host_ports import host_port_conflicts
+from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
@@ -60,6 +62,7 @@ class KubernetesParts(NamedTuple):
     """The callback for `Driver.on_revision`."""
     audit: Audit = audit_nothing
     find_restarting: FindRestarting = find_none_restarting
+    preview: Preview | None = None
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -130,5 +133,13 @@ async def start_kubernetes(
 
     audit = AddressAudit(client, ask).run
     return KubernetesParts(
-        pods, services.poll, findings, tasks, checker.find, note_revision, audit, checker.find_restarting
+        pods,
+        services.poll,
+        findings,
+        tasks,
+        checker.find,
+        note_revision,
+        audit,
+        checker.find_restarting,
+        partial(preview, client, services.read_view),
     )

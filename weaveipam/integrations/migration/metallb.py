@@ -40,6 +40,7 @@ from weaveipam.kube.service_classes import CLASSES, how_to_serve
 
 VERSIONS = ("metallb.io/v1beta2", "metallb.io/v1beta1")
 POOL, LAYER_2, BGP = "IPAddressPool", "L2Advertisement", "BGPAdvertisement"
+L2_STATUS = "ServiceL2Status"
 _ADVERTISEMENT_KEYS = ("ipAddressPools", "ipAddressPoolSelectors", "nodeSelectors", "serviceSelectors")
 _BGP_DEFAULTS = {
     "aggregationLength": 32,
@@ -88,6 +89,8 @@ class Conversion(NamedTuple):
     """The pool definitions in the format of the configuration file, sorted by name."""
     gaps: list[Gap]
     facts: Mapping[str, str]
+    speakers: Mapping[str, str]
+    """The node that announces each Service on layer 2, by `NAMESPACE/NAME`."""
 
 
 class _Advertisement(NamedTuple):
@@ -137,7 +140,16 @@ def read_metallb(objects: Sequence[Object], *, layer2: bool = False) -> Conversi
         elif settings["services"] == "local":
             facts["mode"] = _LOCAL_ADVICE
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
-    return Conversion(tables, list(dict.fromkeys(gaps)), facts)
+    return Conversion(tables, list(dict.fromkeys(gaps)), facts, dict(_speakers(objects)))
+
+
+def _speakers(objects: Iterable[Object]) -> Iterator[tuple[str, str]]:
+    for item in objects:
+        if item.get("kind") == L2_STATUS:
+            with prefix_errors(item):
+                status = mapping_field(item, "status")
+            if node := status.get("node"):
+                yield f"{status.get('serviceNamespace')}/{status.get('serviceName')}", str(node)
 
 
 def _by_pool(

@@ -150,7 +150,7 @@ class ServiceCache:
         if not self._is_disabled and self._services != {}:
             if self._services is None or self._servers is None or not self._endpoints.is_complete:
                 return None
-            texts += _parse_addresses([urlsplit(self._client.access.server).hostname])
+            texts += parse_addresses([urlsplit(self._client.access.server).hostname])
             for name in self._pending & self._services.keys():
                 services[name] = self._endpoints.attach(self._services[name])
         self._pending.clear()
@@ -282,6 +282,11 @@ def _reduce_service(item: Object) -> Object:
     """Reduces a Service to its identity and, if nodes announce its addresses, an `AnnouncedService`."""
     if not is_announced(item):
         return only_identity(item)
+    return {**only_identity(item), "service": read_service(item)}
+
+
+def read_service(item: Object) -> AnnouncedService:
+    """Returns what the election needs from a Service object, apart from its EndpointSlices."""
     metadata, spec = item["metadata"], item.get("spec") or {}
     addresses = [checked for announced in announced_by(item) if (checked := _normalize(announced))]
     # Without a selector, an endpoint is assumed to exist until the Service has an EndpointSlice.
@@ -291,7 +296,7 @@ def _reduce_service(item: Object) -> Object:
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if kube_proxy_skip_label(item) else ports_of(item)
     service = AnnouncedService(name, addresses, is_local, endpoints, ports, metadata["creationTimestamp"])
-    return {**only_identity(item), "service": service._replace(announcers=announcers_in(item))}
+    return service._replace(announcers=announcers_in(item))
 
 
 def _normalize(announced: Announced) -> Announced | None:
@@ -311,10 +316,10 @@ def _normalize(announced: Announced) -> Announced | None:
 def _reduce_server_slice(item: Object) -> Object:
     """Reduces an EndpointSlice of the API server to its identity and its addresses."""
     texts = (text for entry in item.get("endpoints") or () for text in entry["addresses"])
-    return {**only_identity(item), "addresses": _parse_addresses(texts)}
+    return {**only_identity(item), "addresses": parse_addresses(texts)}
 
 
-def _parse_addresses(texts: Iterable[str | None]) -> list[str]:
+def parse_addresses(texts: Iterable[str | None]) -> list[str]:
     """Returns the IP addresses among `texts` in canonical form, and skips host names."""
     addresses = []
     for text in texts:
@@ -357,6 +362,6 @@ def read_snapshot(file: Path) -> Snapshot | None:
         # COMPAT(0.1.0, stored): that release stored none of these three fields.
         servers, hosts, calico = (*stored[2:], (), (), ())[:3]
         pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
-        return Snapshot(services, servers and _parse_addresses(servers), dict(hosts) or pods, tuple(calico))
+        return Snapshot(services, servers and parse_addresses(servers), dict(hosts) or pods, tuple(calico))
     except (OSError, ValueError, TypeError, LookupError, AttributeError):
         return None

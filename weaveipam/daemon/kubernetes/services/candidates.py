@@ -35,6 +35,9 @@ _INTERNAL_DEVICES = re.compile(
     r"antrea|azv|br-[0-9a-f]{12}|br-int|cilium|cni|docker|eni|flannel|genev|kube-|ovn|tap|virbr|vxlan|weave"
 )
 """Matches the start of the names of pod networks' and hypervisors' devices, which lead to no client."""
+_EXCLUDED_ADVICE = (
+    "Remove it, or set routes.ignore_exclude_label (in Helm: services.announceFromControlPlane)"
+)
 _SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
@@ -135,12 +138,15 @@ class PoolRules:
         The result lists the selectors that the labels match, shows whether the node is excluded, and omits
         spare interfaces.
         """
-        matched = sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels))
         return node._replace(
             links=tuple(filter(self._is_relevant, node.links)),
-            selectors=tuple(matched),
+            selectors=self.selectors_matching(labels),
             is_excluded=EXCLUDED in labels and not node.ignores_label,
         )
+
+    def selectors_matching(self, labels: Mapping[str, str]) -> tuple[int, ...]:
+        """Returns the `NodeProfile.selectors` of a node with these labels."""
+        return tuple(sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels)))
 
     def _is_relevant(self, link: Link) -> bool:
         """
@@ -324,7 +330,7 @@ class Candidates:
                 f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}",
             ),
             (links, f"no node has an interface {named}. Check routes.interfaces, and {_SETTINGS}"),
-            (included, f"its nodes have the label {EXCLUDED}. Remove it, or set routes.ignore_exclude_label"),
+            (included, f"its nodes have the label {EXCLUDED}. {_EXCLUDED_ADVICE}"),
             (live, f"its nodes are down: {_abbreviate(included)}"),
             (running, f"weaveipam routes does not run on {_abbreviate(live)}. Start it"),
             (up, f"the link is down: {_abbreviate(unplugged)}"),

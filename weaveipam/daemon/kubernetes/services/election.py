@@ -172,6 +172,10 @@ class NodeElection:
             for address, why in node.failures.items():
                 self._failures.setdefault(address, {})[name] = why
 
+    def copy_view(self) -> ClusterView:
+        """Returns the current view, which later calls of `update_holdings` do not change."""
+        return self._cluster._replace(profiles=dict(self._profiles))
+
     def update_holdings(self, name: str, profile: NodeProfile | None) -> set[str] | None:
         """
         Replaces a node's profile if it differs only in facts about single addresses, and returns those.

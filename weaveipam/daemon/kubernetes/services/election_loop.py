@@ -37,6 +37,7 @@ from weaveipam.daemon.kubernetes.services.cache import (
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
+from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch
 from weaveipam.kube.client import Client
 
@@ -161,6 +162,13 @@ class ElectionLoop:
                 async with asyncio.timeout(wait_s):
                     await self._stepped.wait_for(lambda: self._state.table.version != after)
             return self._state.table.encode(since)
+
+    async def read_view(self) -> ClusterView:
+        """Returns the nodes as a new election sees them."""
+        async with self._stepped:
+            self._due.set()
+            await self._stepped.wait()
+            return self._state.results.election.copy_view()
 
     async def follow(self) -> None:
         """Watches the Services, runs the elections and stores the snapshots, until cancelled."""

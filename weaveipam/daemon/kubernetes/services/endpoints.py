@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Collection, Coroutine, Iterable
+from collections.abc import Callable, Collection, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from typing import TypeAlias
 
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
-from weaveipam.kube.client import ANY_VERSION, Object
-from weaveipam.kube.discovery import node_of
+from weaveipam.kube.client import ANY_VERSION, Client, Object
+from weaveipam.kube.discovery import SLICES, node_of
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.watch import Changes
 
@@ -94,15 +94,7 @@ class EndpointCache:
         """Returns a Service with its endpoints, or None until they are listed, so it delays no other."""
         if _short_name(service.name) not in self._listed:
             return None
-        if service.name not in self._slices:
-            return service
-        parts = self._slices[service.name].values()
-        # Like kube-proxy, use terminating pods only if there are no others.
-        state = "ready" if any(part["ready"] for part in parts) else "serving"
-        return service._replace(
-            endpoints=sorted({node for part in parts for node in part[state]}),
-            backends=sum(sum(part[state].values()) for part in parts),
-        )
+        return _with_endpoints(service, self._slices.get(service.name, {}).values())
 
     async def follow(self) -> None:
         """Keeps the watches up to date until cancelled. Start it after the Services are listed."""
@@ -144,7 +136,7 @@ class EndpointCache:
             names, missing = current_names.union(missing[:room]), missing[room:]
             if batch.task is not None:
                 batch.task.cancel()
-            selector, listed = f"{SERVICE_NAME} in ({','.join(sorted(names))})", asyncio.Event()
+            selector, listed = _selector(names), asyncio.Event()
             note = partial(self._apply_changes, batch, names, listed)
             batch.task = group.create_task(self._watch(selector, batch.version, note))
             await listed.wait()
@@ -187,6 +179,32 @@ class EndpointCache:
         if not self._slices[service]:
             del self._slices[service]
         self._changed([service])
+
+
+async def list_endpoints(client: Client, services: Sequence[AnnouncedService]) -> list[AnnouncedService]:
+    """Returns the Services with their current endpoints, without watching them. Raises ApiError."""
+    names = sorted({_short_name(service.name) for service in services})
+    slices: dict[str, list[Object]] = {}
+    for start in range(0, len(names), NAMES_MAX):
+        labels = _selector(names[start : start + NAMES_MAX])
+        for part in (await client.listing(SLICES[0], labels=labels, keep=reduce_slice)).items:
+            slices.setdefault(part["service"], []).append(part)
+    return [_with_endpoints(service, slices.get(service.name, ())) for service in services]
+
+
+def _selector(names: Iterable[str]) -> str:
+    return f"{SERVICE_NAME} in ({','.join(sorted(names))})"
+
+
+def _with_endpoints(service: AnnouncedService, parts: Collection[Object]) -> AnnouncedService:
+    if not parts:
+        return service
+    # Like kube-proxy, use terminating pods only if there are no others.
+    state = "ready" if any(part["ready"] for part in parts) else "serving"
+    return service._replace(
+        endpoints=sorted({node for part in parts for node in part[state]}),
+        backends=sum(sum(part[state].values()) for part in parts),
+    )
 
 
 def reduce_slice(item: Object) -> Object:

@@ -1,0 +1,145 @@
+"""The guide docs/services/migration.md leads from the real MetalLB to weaveipam, back, and there again."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import threading
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.kubernetes.base_image import BUSYBOX
+from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.node_namespaces import in_network
+from support import add_on, metallb
+from support.chart import ROOT, needs_helm
+from support.kubernetes_page import PATIENCE_S, User, sections
+from support.management import until
+from support.supplied import supplied
+from weaveipam import __version__
+from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.routing.services.responder import read_responding
+
+pytestmark = [
+    needs_helm,
+    pytest.mark.cluster,
+    pytest.mark.root,
+    pytest.mark.nightly,
+    pytest.mark.timeout(1800),
+    pytest.mark.usefixtures("kubernetes_machine"),
+]
+
+GUIDE = sections(ROOT / "docs" / "services" / "migration.md")
+PREFLIGHT, PREVIEW, IMPORT, STOP_SPEAKERS = GUIDE["Migrate from MetalLB"]
+ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=8m"
+PORT, COUNT = 7007, 8
+
+
+@pytest.fixture
+def user(tmp_path: Path) -> Iterator[User]:
+    """A user of two control plane nodes with another pod network, MetalLB, and Services that echo."""
+    for name in metallb.BINARIES:
+        supplied(name)
+    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
+    remove_leftovers()
+    cluster = Cluster(f"metallb-{os.getpid()}")
+    try:
+        cluster.start(2, print)
+        cluster.load(f"registry.example.org/weaveipam:{__version__}")
+        user = User(cluster, tmp_path)
+        for node in user.nodes:
+            add_on.configure_pod_network(user, node)
+        user.run(f"kubectl label nodes --all {EXCLUDED}=")
+        user.run(f"kubectl run echo --image {BUSYBOX} --command -- nc -ll -p {PORT} -e cat")
+        metallb.install_metallb(user, "192.0.2.200-192.0.2.219")
+        for number in range(COUNT):
+            user.run(f"kubectl expose pod echo --name s{number} --type LoadBalancer --port {PORT}")
+        user.repeat(f"test $(kubectl get servicel2statuses -A -o name | wc -l) = {COUNT}")
+        yield user
+    finally:
+        cluster.stop()
+
+
+def addresses_of(user: User) -> list[str]:
+    """The addresses of the Services, in the order of their names."""
+    return user.run("kubectl get services -o jsonpath={..ingress[*].ip}").split()
+
+
+def count_held(user: User) -> int:
+    """The number of addresses for which weaveipam responds, summed over the nodes."""
+    return sum(len(in_network(user.cluster.network.node(it.number), read_responding)) for it in user.nodes)
+
+
+@contextmanager
+def open_connections(user: User, addresses: Iterable[str]) -> Iterator[None]:
+    """Keeps using one connection to each address, and fails if any of them breaks or stalls."""
+    outside, done = user.cluster.network.control, threading.Event()
+
+    def connect(address: str) -> socket.socket | None:
+        with suppress(OSError):
+            return in_network(outside, partial(socket.create_connection, (address, PORT), 10))
+        return None
+
+    def echo() -> None:
+        for connection in connections:
+            connection.sendall(b"x")
+            assert b"x" == connection.recv(1)
+
+    def keep_echoing() -> None:
+        while not done.wait(0.1):
+            echo()
+
+    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+        connections = [stack.enter_context(until(partial(connect, it), PATIENCE_S)) for it in addresses]
+        echoing = pool.submit(keep_echoing)
+        try:
+            yield
+        finally:
+            done.set()
+        echoing.result()
+        user.run(f"nsenter --net={outside} ip neighbour flush all")
+        echo()
+
+
+def install(user: User) -> None:
+    """Runs the Helm command that `preflight` prints."""
+    user.run(f"{user.run(PREFLIGHT)}{ROLLOUT}")
+
+
+def migrate(user: User) -> None:
+    """Follows steps 2 to 4, and waits until the speakers are gone."""
+    assert COUNT == user.run(PREVIEW).count("it stays on its node")
+    assert COUNT == user.run(IMPORT).count(" announced ") == count_held(user)
+    user.run(STOP_SPEAKERS)
+    user.repeat(f'test -z "$(kubectl -n {metallb.NAMESPACE} get pods -o name)"')
+
+
+def test_there_and_back_and_there_again(user: User) -> None:
+    """The preview stops a wrong install, and no step changes an address or resets a connection."""
+    addresses = addresses_of(user)
+    with open_connections(user, addresses):
+        user.run(user.run(PREFLIGHT).replace("ControlPlane=true", "ControlPlane=false") + ROLLOUT)
+        assert "no node will announce 192.0.2.2" in user.run(PREVIEW, fails=True)
+        install(user)
+        migrate(user)
+    with open_connections(user, addresses):
+        user.run("".join(GUIDE["Roll back to MetalLB"]))
+        until(lambda: count_held(user) == 0, PATIENCE_S)
+    assert addresses == addresses_of(user)
+
+    for name, address in (("s0", "192.0.2.219"), ("s1", addresses[0]), ("s0", addresses[1])):
+        user.run(f"kubectl annotate service {name} metallb.io/loadBalancerIPs={address}")
+        user.repeat(f"kubectl get service {name} | grep -w {address}")
+        user.run(f"kubectl annotate service {name} metallb.io/loadBalancerIPs-")
+    swapped = [addresses[1], addresses[0], *addresses[2:]]
+    user.run(IMPORT.splitlines()[0])
+    with open_connections(user, swapped):
+        install(user)
+        migrate(user)
+    assert swapped == addresses_of(user)

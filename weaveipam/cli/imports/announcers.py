@@ -1,0 +1,73 @@
+"""Shows which node takes over each Service address from another load balancer, and waits for it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from weaveipam.cli.common import Failure, Refused, ask, note
+from weaveipam.cli.output import Table
+from weaveipam.client.responses import AnnouncementPreview
+from weaveipam.core.protocol.wording import listed
+
+COLUMNS = "address services speaker? node state why"
+STALLED_S = 120.0
+"""Seconds without progress after which the wait ends."""
+POLL_S = 2.0
+_KEEP_SPEAKERS = "Keep MetalLB's speakers running until this command succeeds"
+
+
+class Announcers(NamedTuple):
+    """The daemon's prediction for each address."""
+
+    rows: list[AnnouncementPreview]
+    error: str = ""
+    """Why the daemon could not predict anything."""
+
+    def addresses(self, *states: str) -> list[str]:
+        """Returns the addresses in any of these states."""
+        return [row["address"] for row in self.rows if row["state"] in states]
+
+    def tables(self) -> list[Table]:
+        """Returns the table to print, unless it is empty."""
+        return [Table(COLUMNS, self.rows)] if self.rows else []
+
+    def require_announced(self, *, dry_run: bool, has_waited: bool) -> None:
+        """Raises `Failure` if stopping the other load balancer would take down an address."""
+        # Importing the pools first and enabling Services afterwards is a valid order.
+        states = ("blocked", "disabled") if dry_run or has_waited else ("blocked",)
+        if blocked := self.addresses(*states):
+            raise Failure(
+                f"no node will announce {listed(blocked)}. The column WHY has the reason", _KEEP_SPEAKERS
+            )
+        if has_waited and self.error:
+            raise Failure(f"cannot check the announcements: {self.error}", _KEEP_SPEAKERS)
+        if has_waited and (pending := self.addresses("expected")):
+            message = f"weaveipam does not announce {listed(pending)} yet. To see why: weaveipam check --all"
+            raise Failure(message, _KEEP_SPEAKERS)
+
+
+def find_announcers(
+    pools: Iterable[Mapping[str, Any]], speakers: Mapping[str, str], *, wait: bool
+) -> Announcers:
+    """Returns the prediction for these pool definitions. With `wait`, first waits until it has come true."""
+    # `exclude` does not affect the election, and can be too long for a request.
+    tables = [{key: value for key, value in table.items() if key != "exclude"} for table in pools]
+    fewest, deadline = None, 0.0
+    while True:
+        try:
+            found = Announcers(
+                ask("POST", "/v1/announcements/preview", {"pools": tables, "speakers": speakers})
+            )
+        except Refused as refused:
+            return Announcers([], refused.detail)
+        pending = len(found.addresses("expected"))
+        if not (wait and pending):
+            return found
+        if fewest is None or pending < fewest:
+            fewest, deadline = pending, time.monotonic() + STALLED_S
+            note(f"waiting for the announcement of {pending} of {len(found.rows)} addresses")
+        if time.monotonic() >= deadline:
+            return found
+        time.sleep(POLL_S)

@@ -1,0 +1,174 @@
+"""
+Predicts which node will announce each address of the Services that another load balancer serves.
+
+The prediction is the real election, run on the nodes' current profiles as if the given pools existed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import NamedTuple, cast
+
+from weaveipam.client.responses import AnnouncementPreview
+from weaveipam.core.protocol.values import Pool
+from weaveipam.daemon.kubernetes.services.cache import parse_addresses, read_service
+from weaveipam.daemon.kubernetes.services.candidates import PoolRules
+from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
+from weaveipam.daemon.kubernetes.services.endpoints import list_endpoints
+from weaveipam.daemon.kubernetes.services.presence import ClusterView
+from weaveipam.daemon.kubernetes.services.terms import YIELDING
+from weaveipam.kube.client import CONFIG_MAPS, NODES, Client, NotFoundError, Object
+from weaveipam.kube.service_classes import CLASSLESS_KEY, how_to_serve, served_classes
+from weaveipam.kube.service_status import SERVICES, SETTINGS, Announced, Mode, announced_by, is_announced
+
+_NO_POOL = "it is in none of these pools"
+_DISABLED = "weaveipam does not serve Services. Set the Helm value services.enabled, or apply deploy/services"
+
+
+class Candidate(NamedTuple):
+    """A LoadBalancer Service with the addresses in its status, whichever controller wrote them."""
+
+    service: AnnouncedService
+    addresses: Sequence[str]
+    class_name: str = ""
+    is_adopted: bool = False
+    """Whether our controller already serves these addresses."""
+
+
+class Takeover(NamedTuple):
+    """What a prediction depends on, apart from the nodes' profiles."""
+
+    pools: Sequence[Pool]
+    speakers: Mapping[str, str]
+    """The node from which the other load balancer announces each Service, if that is known."""
+    candidates: Sequence[Candidate]
+    classes: Collection[str]
+    """The load balancer classes that weaveipam serves. It is empty if Services are disabled."""
+    labels: Mapping[str, Mapping[str, str]]
+    """The labels of each Node, if a pool selects nodes."""
+
+
+async def preview(
+    client: Client,
+    read_view: Callable[[], Awaitable[ClusterView]],
+    pools: Sequence[Pool],
+    speakers: Mapping[str, str],
+) -> list[AnnouncementPreview]:
+    """Reads the cluster, and returns the prediction for each address. Raises ApiError."""
+    classes: Collection[str] = ()
+    with suppress(NotFoundError):
+        settings = await client.get(CONFIG_MAPS, SETTINGS, client.access.namespace)
+        classes = served_classes(settings.get("data") or {})
+    candidates = [
+        it["candidate"] for it in (await client.listing(SERVICES, keep=_reduce_service)).items if it
+    ]
+    if classes:
+        services = await list_endpoints(client, [it.service for it in candidates])
+        candidates = [it._replace(service=service) for it, service in zip(candidates, services, strict=True)]
+    labels = {}
+    if any(pool.announcer_selector or pool.node_selector for pool in pools):
+        labels = {it["name"]: it["labels"] for it in (await client.listing(NODES, keep=_reduce_node)).items}
+    takeover = Takeover(pools, speakers, candidates, classes, labels)
+    return await asyncio.to_thread(predict, takeover, await read_view())
+
+
+def _reduce_service(item: Object) -> Object:
+    ingress = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
+    addresses = parse_addresses(entry.get("ip") for entry in ingress)
+    if item["spec"].get("type") != "LoadBalancer" or not addresses:
+        return {}
+    is_adopted = is_announced(item) and len(announced_by(item)) == len(addresses)
+    class_name = item["spec"].get("loadBalancerClass", "")
+    return {"candidate": Candidate(read_service(item), addresses, class_name, is_adopted)}
+
+
+def _reduce_node(item: Object) -> Object:
+    return {"name": item["metadata"]["name"], "labels": item["metadata"].get("labels") or {}}
+
+
+def predict(takeover: Takeover, view: ClusterView) -> list[AnnouncementPreview]:
+    """Returns the prediction for each address, sorted by Service. It performs no I/O."""
+    users: dict[str, list[Candidate]] = {}
+    for candidate in sorted(takeover.candidates, key=lambda it: it.service.name):
+        for address in candidate.addresses:
+            users.setdefault(address, []).append(candidate)
+    election = _election_after(takeover, view)
+    return [_predict_address(address, users[address], takeover, election, view) for address in users]
+
+
+def _election_after(takeover: Takeover, view: ClusterView) -> NodeElection:
+    """Returns the election in which the pools exist, and the speakers' nodes hold their addresses."""
+    inherited: dict[str | None, dict[str, int]] = {}
+    for candidate in takeover.candidates:
+        node = takeover.speakers.get(candidate.service.name)
+        inherited.setdefault(node, {}).update(dict.fromkeys(candidate.addresses, YIELDING))
+    rules = PoolRules(takeover.pools)
+    profiles = {
+        name: profile._replace(
+            selectors=rules.selectors_matching(takeover.labels.get(name, {})),
+            terms={**inherited.get(name, {}), **(profile.terms or {})},
+        )
+        for name, profile in view.profiles.items()
+    }
+    # No node is "this node" here, and a node without a profile must not count as a presumed announcer.
+    nodes = {name: pod for name, pod in view.nodes.items() if name in profiles}
+    return NodeElection("", view._replace(nodes=nodes, profiles=profiles, reported=()), rules)
+
+
+def _predict_address(
+    address: str, users: Sequence[Candidate], takeover: Takeover, election: NodeElection, view: ClusterView
+) -> AnnouncementPreview:
+    services = [user.service for user in users]
+    speaker = next(filter(None, (takeover.speakers.get(service.name) for service in services)), None)
+
+    def result(state: str, why: str, node: str | None = None) -> AnnouncementPreview:
+        names = [service.name for service in services]
+        return {
+            "address": address,
+            "services": names,
+            "speaker": speaker,
+            "node": node,
+            "state": state,
+            "why": why,
+        }
+
+    pool = _pool_of(address, takeover.pools)
+    if pool is None:
+        return result("foreign", _NO_POOL)
+    if pool.services == "none":
+        return result("idle", f"the pool {pool.name} is not announced")
+    if not takeover.classes:
+        return result("disabled", _DISABLED)
+    if unserved := [user.class_name for user in users if user.class_name not in takeover.classes]:
+        return result("blocked", _explain_class(unserved[0]))
+    has_endpoints = any(service.endpoints for service in services)
+    # An address that no node could announce would fail as soon as the Service has pods again.
+    assumed = services if has_endpoints else [it._replace(endpoints=[*view.profiles, ""]) for it in services]
+    choice = election.choose(Announced(address, cast("Mode", pool.services)), assumed)
+    if not choice.announced:
+        return result("blocked", choice.why)
+    if not has_endpoints:
+        return result("idle", "no endpoint is ready")
+    why = choice.why
+    if speaker and choice.node:
+        why = "it stays on its node" if choice.node == speaker else "it moves, which resets open connections"
+    is_held = choice.node is None or address in (view.profiles[choice.node].terms or ())
+    is_ready = is_held and all(user.is_adopted for user in users)
+    return result("announced" if is_ready else "expected", why, choice.node)
+
+
+def _pool_of(text: str, pools: Sequence[Pool]) -> Pool | None:
+    address = ip_address(text)
+    for pool in pools:
+        if any(part.family == address.version and int(address) in part.range for part in pool.ranges):
+            return pool
+    return None
+
+
+def _explain_class(name: str) -> str:
+    if name:
+        return f"its class is not served. To change that, {how_to_serve(name)}"
+    return f"it has no class. Set {CLASSLESS_KEY} to serve in the ConfigMap {SETTINGS}"

@@ -168,7 +168,7 @@ docs: $(DOCS)/installed ## build the manual as a website in build/docs/site, and
 	  --doctree-dir $(DOCS)/doctrees $(ARGS) . $(DOCS)/site
 	echo "Open file://$(CURDIR)/$(DOCS)/site/index.html"
 
-generate: $(VENV)/installed ## regenerate openapi.json, the kubectl plugin and the generated files in deploy/ and docs/
+generate: $(VENV)/installed ## regenerate all files that are derived from the sources
 	@$(BIN)/python tools/pool_settings.py
 	$(BIN)/python -m tools.cli_reference
 	$(BIN)/python -m tools.findings_reference

@@ -16,8 +16,8 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.installation import ACCOUNT, NAMESPACE
 from weaveipam.client.documents import is_outage
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, read_snapshot
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
 from weaveipam.kube.client import NODES, PODS, Client
 from weaveipam.kube.service_status import SERVICES, Announced
 

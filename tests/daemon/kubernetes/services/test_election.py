@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from support.election import elect_all, watched_for
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile, ProbeResults
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
+from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import (
     SUBNETS_MAX,
     AnnouncedService,

@@ -11,12 +11,13 @@ from typing import Any
 import pytest
 
 from ring.ring import Peer
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Link, NodeProfile, ProbeResults, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, PoolRules
+from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus

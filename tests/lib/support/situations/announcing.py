@@ -18,7 +18,7 @@ from support.situations.base import (
     namespace_of,
     run,
 )
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.kube.client import NODES, Object
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.service_status import SERVICES, Announced

@@ -22,7 +22,7 @@ from support.chart import ROOT, needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell
 from support.management import until
 from weaveipam import __version__
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
 pytestmark = [

@@ -24,7 +24,7 @@ from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.management import until
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
 DEPLOY = Path(__file__).resolve().parents[4] / "deploy"

@@ -20,6 +20,7 @@ from ipaddress import ip_network
 from typing import NamedTuple
 from zlib import crc32
 
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import Address, Link, Network, NodeProfile
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
@@ -27,8 +28,6 @@ from weaveipam.daemon.kubernetes.services.layout import Layout
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 from weaveipam.kube.service_status import Announcers
 
-EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
-"""The label that excludes a node from announcing any address."""
 OTHER_DEVICES_MAX = 16
 """The most additional interfaces on which a node announces an address whose segment is unknown."""
 _INTERNAL_DEVICES = re.compile(

@@ -30,8 +30,9 @@ from ipaddress import IPv6Network, ip_address, ip_network
 from typing import Literal, NamedTuple, TypeVar
 
 from weaveipam.client import responses
+from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
-from weaveipam.daemon.kubernetes.services.candidates import EXCLUDED, Candidates, PoolRules, Rule, Segment
+from weaveipam.daemon.kubernetes.services.candidates import Candidates, PoolRules, Rule, Segment
 from weaveipam.daemon.kubernetes.services.layout import Layout, layouts_of
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous

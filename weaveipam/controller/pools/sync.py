@@ -340,15 +340,16 @@ def _omitted_import(table: Table, wanted: Table) -> Table:
     without that label predates the import, and pods on nodes that have not run the import still use those
     addresses.
     """
-    digest, labels = table.get("labels", {}).get(DIGEST_LABEL), wanted.get("labels") or {}
-    if digest and DIGEST_LABEL not in labels:
+    imported = {key: text for key, text in table.get("labels", {}).items() if key.startswith(DIGEST_LABEL)}
+    labels = wanted.get("labels") or {}
+    if DIGEST_LABEL in imported and DIGEST_LABEL not in labels:
         with suppress(ValueError):  # the daemon explains what is wrong
             reserved_by_spec = wanted.get("reserve", ())
             if lost := without(
                 intersection_of(reserved_in(table), addresses_in([wanted])), address_set(reserved_by_spec)
             ):
                 return {
-                    "labels": {**labels, DIGEST_LABEL: digest},
+                    "labels": {**labels, **imported},
                     "reserve": [*reserved_by_spec, *texts_of(lost)],
                 }
     return {}

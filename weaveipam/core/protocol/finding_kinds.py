@@ -17,7 +17,11 @@ class Kind(NamedTuple):
 
     area: Area
     severity: Literal["critical", "warning", "info"]
-    """`critical` means that clients are not served, or that addresses may be duplicated or lost."""
+    """
+    `critical` means that clients are not served, or that addresses may be duplicated or lost.
+
+    It needs an observation. What is only predicted from rules or settings is a `warning`.
+    """
 
 
 _NAMES = {
@@ -36,26 +40,25 @@ _NAMES = {
         store-damaged store-cut records-may-be-lost allocation-lost name-lost previous-allocations
     """,
     Kind("network", "critical"): """
-        forwarding-off firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip conntrack-full
-        node-address-duplicate route-overridden pod-cut-off reverse-path-strict ipvs-without-strict-arp
-        kube-proxy-masquerades-pods policy-mark-conflict mtu-too-large node-behind-nat cni-not-first
-        old-network-not-found packets-lost large-packets-lost routes-stopped routes-refused kernel-refused
-        pool-not-routed pool-overlaps nodes-unreachable node-address-in-pool address-not-announced
-        cni-not-installed different-routes-mode different-routes-vni different-routes-port
-        firewall-drops-services service-address-conflict service-address-filtered kube-proxy-rules-flushed
+        packets-lost large-packets-lost forwarding-off node-address-duplicate pod-cut-off routes-stopped
+        routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
+        cni-not-installed service-address-conflict service-address-filtered kube-proxy-rules-flushed
         service-link-dead kube-proxy-down
     """,
     Kind("network", "warning"): """
+        firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip firewall-drops-services conntrack-full
+        route-overridden reverse-path-strict ipvs-without-strict-arp kube-proxy-masquerades-pods
+        policy-mark-conflict mtu-too-large node-behind-nat cni-not-first old-network-not-found pool-overlaps
+        node-address-in-pool different-routes-mode different-routes-vni different-routes-port
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
         not-probed host-port-conflict kube-proxy-without-pod-cidr
     """,
     Kind("kubernetes", "critical"): """
         controller-down service-pending service-unannounced object-unserved daemon-missing key-missing
-        pools-not-applied cluster-object-missing policies-not-enforced duplicate-ip unallocated-ip
-        pod-without-network
+        pools-not-applied cluster-object-missing duplicate-ip unallocated-ip pod-without-network
     """,
     Kind("kubernetes", "warning"): """
-        migration-pending kubernetes-unchecked service-degraded service-finalizer-left
+        migration-pending kubernetes-unchecked service-degraded service-finalizer-left policies-not-enforced
     """,
     Kind("netbox", "critical"): """
         netbox-taken

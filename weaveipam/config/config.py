@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from weaveipam.config.acknowledged import parse_acknowledged
 from weaveipam.config.file_formats import read_table
 from weaveipam.config.netbox import NETBOX
 from weaveipam.config.options import (
@@ -257,6 +258,13 @@ class Config:
         HISTORY_MB, _parse_history_limit, "MB", "Maximum disk space for allocation history. Default: {:g}."
     )
     """History is disabled if either `history_days` or `history_mb` is zero."""
+    acknowledged_findings: tuple[str, ...] = option(
+        (),
+        parse_acknowledged,
+        "KIND[:SUBJECT]",
+        "Omit this warning from checks and metrics. Repeatable.",
+        flag="--acknowledge",
+    )
     log_allocations: bool = switch("Log every allocation and release. Default: off.")
     log_format: str = choice(
         "json", LOG_FORMATS, "Log format. Default: console on a terminal, otherwise json."

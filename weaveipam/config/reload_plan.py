@@ -23,7 +23,7 @@ from weaveipam.config.pool_printer import pool_table
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
 
-RELOADABLE = ("join", "http_public", "log_level")
+RELOADABLE = ("join", "http_public", "log_level", "acknowledged_findings")
 """The options that can change without a restart. Pools and the contents of the key file can change too."""
 UNTIL_FORMED = ("init",)
 """The options that can change until the daemon belongs to a cluster, and that have no effect afterwards."""

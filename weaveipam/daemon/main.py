@@ -175,8 +175,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         _warn_if_unencrypted(keyring, reporter)
         ask = partial(ask_in_pages, driver.ask)
         metrics = Metrics(ask, partial(collect_counters, driver, transport, reporter))
-        editor = KeyringEditor(key_file, driver.ask)
-        reloader = Reloader(config, read, ask, editor, reporter)
+        reloader = Reloader(config, read, ask, editor := KeyringEditor(key_file, driver.ask), reporter)
         reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
         kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
         driver.on_revision, driver.on_losses = kubernetes.note_revision, losses.add
@@ -187,6 +186,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         # not join a cluster or become ready.
         driver_task = loop.create_task(driver.run(), name="driver")
         stack.push_async_callback(_stop_driver, driver, driver_task)
+        problems = partial(_local_problems, losses, guard, kubernetes, sources, metrics)
         background = {
             "reload": _reload_on_signal(reloader, reload_signal),
             "claims": claims.run(metrics.ask),
@@ -194,9 +194,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
             "watchdog": notifier.feed_watchdog(),
             **kubernetes.tasks(),
             "addresses": keep_endpoint_current(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(
-                ask, partial(_local_problems, losses, guard, kubernetes, sources, metrics)
-            ),
+            "inspector": inspector.run(ask, problems, reloader.acknowledged),
         }
         await _run_until_stopped(driver_task, stop_signal, background)
         _announce_stop(notifier, reporter)

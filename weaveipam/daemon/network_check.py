@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import chain, repeat
@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any
 
 from ring.address import Family
+from weaveipam.config.acknowledged import is_acknowledged
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask, Refusal
@@ -139,13 +140,24 @@ class Inspector:
         self._queued[inspection.depth].append(inspection)
         self._due[inspection.depth].set()
 
-    async def run(self, ask: Ask, extra_findings: Callable[[], Iterable[Problem]] = tuple) -> None:
-        """Runs inspections until cancelled. The result of `extra_findings` is added to each report."""
+    async def run(
+        self,
+        ask: Ask,
+        extra_findings: Callable[[], Iterable[Problem]] = tuple,
+        acknowledged: Callable[[], Collection[str]] = tuple,
+    ) -> None:
+        """Runs inspections until cancelled. Reports include `extra_findings`, and omit the `acknowledged`."""
+
+        def complete(network: NodeNetwork) -> NodeNetwork:
+            found = (*network.findings, *extra_findings())
+            kept = (it for it in found if not is_acknowledged(acknowledged(), it.kind, it.subject))
+            return replace(network, findings=tuple(kept))
+
         # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
         # the other's addresses.
-        await asyncio.gather(*(self._serve(ask, depth, extra_findings) for depth in Depth))
+        await asyncio.gather(*(self._serve(ask, depth, complete) for depth in Depth))
 
-    async def _serve(self, ask: Ask, depth: Depth, extra_findings: Callable[[], Iterable[Problem]]) -> None:
+    async def _serve(self, ask: Ask, depth: Depth, complete: Callable[[NodeNetwork], NodeNetwork]) -> None:
         """Runs the inspections of one depth. Each run satisfies all requests that were queued before it."""
         due = self._due[depth]
         while True:
@@ -153,10 +165,7 @@ class Inspector:
                 await due.wait()
             due.clear()
             inspections, self._queued[depth] = tuple(self._queued[depth]), []
-            network = await self._inspect(ask, depth)
-            await ask(
-                ReportNetwork(replace(network, findings=(*network.findings, *extra_findings())), inspections)
-            )
+            await ask(ReportNetwork(complete(await self._inspect(ask, depth)), inspections))
             if depth is Depth.LAST:
                 await asyncio.sleep(INTERVAL_S)
 

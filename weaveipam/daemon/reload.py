@@ -95,6 +95,10 @@ class Reloader:
             return None
         return tuple(use.pool for use in response.pools if not is_automatic(use.pool))
 
+    def acknowledged(self) -> tuple[str, ...]:
+        """Returns the current value of the option `acknowledged_findings`."""
+        return self.running.acknowledged_findings
+
     async def reload(self, wait_s: float = WAIT_S) -> Reloaded | Refusal:
         """
         Rereads the configuration, and applies the changes that do not need a restart.

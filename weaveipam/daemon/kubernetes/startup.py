@@ -102,10 +102,10 @@ async def start_kubernetes(
     services.calico = lambda: _calico_detections(node, pods)
     node.on_change = pods.on_change = services.wake
     advertised.is_service_address = services.has
-    metrics.count_unannounced = services.outages
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
+    checker.acknowledged = reloader.acknowledged
     stack.callback(checker.close)
-    metrics.count_findings = checker.counts
+    metrics.count_unannounced, metrics.count_findings = services.outages, checker.counts
     ledger = LedgerWriter(client, config.name, ask)
     metrics.allocate = ledger.allocate
     run_in_background(stack, pods.follow(), "pods of kubernetes")

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
+from weaveipam.config.acknowledged import is_acknowledged
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -75,6 +76,8 @@ class Checker:
         *,
         refreshes_fast: bool = False,
     ) -> None:
+        self.acknowledged: Callable[[], Collection[str]] = tuple
+        """Returns the current value of the option `acknowledged_findings`."""
         self._client = client
         self._keys = keys
         self._ask = ask
@@ -147,6 +150,7 @@ class Checker:
             self._findings, self._scanned_at = (), -math.inf
             return ()
         findings = await scan_cluster(self._client, self._keys, members, announcing=self._announcing())
+        findings = [it for it in findings if not is_acknowledged(self.acknowledged(), it.kind, it.subject)]
         if began_at > self._scanned_at:
             self._findings, self._scanned_at = findings, began_at
         return findings

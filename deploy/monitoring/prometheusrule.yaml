@@ -239,3 +239,33 @@ spec:
             summary: Prometheus is not scraping all {{ $value }} daemons.
             description: Address totals are too low. Add the missing daemons to job {{ $labels.job }}.
             runbook: docs/monitoring.md#weaveipammetricsmissing
+
+    # A group of its own, so that a long default interval does not delay the page.
+    - name: weaveipam-outages
+      interval: 15s
+      rules:
+        - alert: WeaveipamOutage
+          # The daemons report these failures only after they have lasted, so there is no `for`.
+          # A finding must persist on one node, because brief ones on each node in turn are no outage.
+          expr: >-
+            count by (job, kind) (
+            (
+            weaveipam_network_findings{kind=~"packets-lost|large-packets-lost|pod-cut-off"}
+            or weaveipam_network_findings{kind="kube-proxy-rules-flushed"}
+            or weaveipam_network_findings{kind=~"service-address-(filtered|conflict)"}
+            )
+            and weaveipam_network_findings offset 30s
+            )
+            or max by (job, kind) (weaveipam_kubernetes_findings{kind="pod-without-network"}) > 0
+            or label_replace(
+            ceil(quantile by (job) (0.5,
+            min_over_time(weaveipam_unannounced_addresses[90s]) and weaveipam_unannounced_addresses offset 90s
+            )) > 0,
+            "kind", "service-unannounced", "", ""
+            )
+          labels:
+            severity: critical
+          annotations:
+            summary: Pods or Services are without network ({{ $labels.kind }}).
+            description: Run `weaveipam check --all` to see what is affected, and the fix.
+            runbook: docs/monitoring.md#weaveipamoutage

@@ -392,3 +392,45 @@ tests:
               summary: The NetBox integration reports the problem netbox-low.
               description: Run `weaveipam check --all` to see the affected addresses and the fix.
               runbook: docs/monitoring.md#weaveipamnetboxproblem
+
+  - name: Observed outages page, unlike predictions, rollouts and a partitioned daemon
+    interval: 30s
+    input_series:
+      - series: weaveipam_network_findings{job="w",instance="a",kind="packets-lost"}
+        values: _ _ _ 1x4
+      - series: weaveipam_kubernetes_findings{job="w",instance="a",kind="pod-without-network"}
+        values: 0 0 0 0 1x3
+      - series: weaveipam_unannounced_addresses{job="w",instance="a"}
+        values: 0 2x6
+      - series: weaveipam_network_findings{job="calm",instance="a",kind="firewall-drops-pods"}
+        values: 1x7
+      - series: weaveipam_network_findings{job="calm",instance="a",kind="packets-lost"}
+        values: _ _ _ 1 stale
+      - series: weaveipam_network_findings{job="calm",instance="b",kind="packets-lost"}
+        values: _ _ _ _ 1 stale
+      - series: weaveipam_unannounced_addresses{job="calm",instance="a"}
+        values: 0 1 0 1 1 0
+      - series: weaveipam_unannounced_addresses{job="calm",instance="b"}
+        values: 0 1 0 1 1 0
+      - series: weaveipam_unannounced_addresses{job="calm",instance="c"}
+        values: 9x7
+    alert_rule_test:
+      - {alertname: WeaveipamOutage, eval_time: 1m, exp_alerts: []}
+      - alertname: WeaveipamOutage
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: w, kind: packets-lost}
+            exp_annotations:
+              summary: Pods or Services are without network (packets-lost).
+              description: Run `weaveipam check --all` to see what is affected, and the fix.
+              runbook: docs/monitoring.md#weaveipamoutage
+          - exp_labels: {severity: critical, job: w, kind: pod-without-network}
+            exp_annotations:
+              summary: Pods or Services are without network (pod-without-network).
+              description: Run `weaveipam check --all` to see what is affected, and the fix.
+              runbook: docs/monitoring.md#weaveipamoutage
+          - exp_labels: {severity: critical, job: w, kind: service-unannounced}
+            exp_annotations:
+              summary: Pods or Services are without network (service-unannounced).
+              description: Run `weaveipam check --all` to see what is affected, and the fix.
+              runbook: docs/monitoring.md#weaveipamoutage

@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 import yaml
 
+from weaveipam.core.protocol.finding_kinds import KINDS
+
 ROOT = Path(__file__).resolve().parents[2]
 MONITORING = ROOT / "deploy" / "monitoring"
 PAGE = ROOT / "docs" / "monitoring.md"
@@ -59,3 +61,12 @@ def test_the_operator_gets_the_same_rules() -> None:
     rule = yaml.safe_load((MONITORING / "prometheusrule.yaml").read_text())
 
     assert rule["spec"] == {"groups": groups()}
+
+
+def test_only_critical_findings_page() -> None:
+    """Each pattern of the outage alert matches some kind of finding, and only critical ones."""
+    patterns = re.findall(r'kind=~?"(.*?)"', alerts()["WeaveipamOutage"]["expr"])
+
+    assert patterns
+    for pattern in patterns:
+        assert {"critical"} == {kind.severity for name, kind in KINDS.items() if re.fullmatch(pattern, name)}

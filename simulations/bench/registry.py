@@ -20,6 +20,7 @@ from simulations.bench import (
     claims,
     cni,
     daemon_internals,
+    data_path,
     encryption,
     exhaustion,
     failover,
@@ -59,6 +60,7 @@ class Benchmark:
 BENCHMARKS: Mapping[str, Benchmark] = {
     "cni": Benchmark("ADD and DEL", cni.measure),
     "podnet": Benchmark("Pod network setup", podnet.measure),
+    "data-path": Benchmark("Traffic between pods", data_path.measure),
     "allocating": Benchmark("Cost of an allocation", allocation_cost.measure),
     "pools": Benchmark("Many pools in the daemon", pool_costs.measure),
     "pausing": Benchmark("Allocation stalls", stalls.measure),

@@ -1,19 +1,16 @@
-"""Locates the binaries of other products that no package provides, which the person who tests supplies."""
+"""Skips the tests whose third-party binaries are not supplied."""
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
 
-VARIABLE = "THIRD_PARTY_BIN"
-"""The environment variable for their directory. CONTRIBUTING.md lists the expected files."""
+from simulations.testbeds.third_party import VARIABLE, find_supplied
 
 
 def supplied(name: str) -> Path:
     """Returns the path of a supplied binary, and skips the test if the binary is missing."""
-    directory = os.environ.get(VARIABLE)
-    if not directory or not os.access(Path(directory, name), os.X_OK):
+    if (path := find_supplied(name)) is None:
         pytest.skip(f"${VARIABLE} must be set to a directory that contains {name}")
-    return Path(directory, name).resolve()
+    return path

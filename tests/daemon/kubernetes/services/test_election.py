@@ -471,3 +471,14 @@ def test_a_bond_port_belongs_to_its_node() -> None:
     found = choice(service("a"), hosts=hosts)
 
     assert (True, "b") == (found.here, found.second)
+
+
+def test_the_node_of_a_speaker_inherits_while_its_pod_starts() -> None:
+    """After a reinstallation beside MetalLB, the first ready node does not take the others' addresses."""
+    conflicts = {ip_address(LOCAL.address): HOSTS["a"].links[0].hardware}
+    hosts = {
+        "a": HOSTS["a"]._replace(terms={}, is_ready=False),
+        "b": HOSTS["b"]._replace(terms={}, conflicts=conflicts),
+    }
+
+    assert ["a"] == [me for me in hosts if choice(service("b"), me=me, live="ab", hosts=hosts).here]

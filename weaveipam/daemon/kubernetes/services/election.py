@@ -426,7 +426,7 @@ class NodeElection:
     def _is_undeclared_holder(self, address: str, segment: Segment, holder: str, elected: str) -> bool:
         """Returns whether a node that responds for an address lacks only the term to be its incumbent."""
         has_term = not self._terms.get(address, {}).keys().isdisjoint((holder, elected))
-        return segment.supports_incumbents and holder in segment.steady and not has_term
+        return segment.supports_incumbents and holder in segment.responsive and not has_term
 
     def _elect_on(
         self, segment: Segment, address: str, services: Sequence[AnnouncedService], failed: Collection[str]

@@ -92,6 +92,9 @@ class RoutesConfig(SharedConfig):
     )
     vni: int = option(87, _integer_parser(1, 2**24 - 1), "N", "VNI of the VXLAN tunnel. Default: {}.")
     port: int = option(6785, _integer_parser(1, 65535), "N", "UDP port of the tunnel. Default: {}.")
+    track_tunnel: str = choice(
+        "auto", ("auto", "always", "never"), "When conntrack tracks the tunnel's outer packets. Default: {}."
+    )
     mtu: int | None = option(
         None,
         _integer_parser(576, 65535),

@@ -18,6 +18,7 @@ from weaveipam.routing.services.responder import remove_responder
 from weaveipam.routing.state import mark_removed
 from weaveipam.routing.tunnel import delete_device
 from weaveipam.routing.tunnel_addresses import key_of
+from weaveipam.routing.tunnel_tracking import TABLE, remove_exemption
 
 
 def undo(config: RoutesConfig) -> Iterator[str]:
@@ -51,6 +52,8 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
             yield "removed the tunnel"
         yield from remove_all(netlink)
         yield from remove_responder(netlink)
+    if remove_exemption():
+        yield f"removed the nftables table {TABLE}"
     try:
         if names := remove_rules():
             yield f"removed the iptables chains {', '.join(sorted(set(names)))}"

@@ -76,6 +76,8 @@ class ReconcileResult(NamedTuple):
     """The criteria by which firewall rules recognize packets from pods."""
     node: Address | None
     """This node's address, or None if it is not known."""
+    tunnel: TunnelPlan | None = None
+    """The settings of the tunnel, or None if the host has none."""
 
 
 class _Applied(NamedTuple):
@@ -151,14 +153,14 @@ class Host:
         versions = {prefix.version for pool in view.pools for prefix in pool.prefixes}
         far_nodes = hops.far(other_nodes, versions)
         mtu = self._pod_mtu(own_address)
-        tunnel_error = ""
+        settings, tunnel_error = None, ""
         if (
             _needs_tunnel(view, far_nodes, tunnel)
             and own_address is not None
             and self._config.mode != "direct"
         ):
             try:
-                hops.tunnel = self._ensure_tunnel(view, own_address, mtu)
+                hops.tunnel, settings = self._ensure_tunnel(view, own_address, mtu)
             except OSError as error:
                 if tunnel or error.errno == errno.EPERM:
                     raise  # leave the existing routes as they are
@@ -181,7 +183,9 @@ class Host:
         )
         pods = _pod_criteria(prefixes, {own_address, *other_nodes}, uplinks)
         source_pools = self._needed_sources(view, far_nodes, hops)
-        result = ReconcileResult(prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address)
+        result = ReconcileResult(
+            prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address, settings
+        )
         if not refused:
             self._applied = _Applied(all_pools, versions, hops, other_nodes, far_nodes, uplinks, result)
         return result
@@ -387,8 +391,8 @@ class Host:
         )
         return self._underlay_mtu - overhead
 
-    def _ensure_tunnel(self, view: View, own_address: Address, mtu: int) -> int:
-        """Creates or updates the tunnel device, and returns its index."""
+    def _ensure_tunnel(self, view: View, own_address: Address, mtu: int) -> tuple[int, TunnelPlan]:
+        """Creates or updates the tunnel device, and returns its index and settings."""
         advertised_address = view.nodes.get(view.name)
         plan = TunnelPlan(
             node=own_address,
@@ -402,7 +406,7 @@ class Host:
             self._log(
                 Report.info("tunnel-changed", what=change, node=str(own_address), port=plan.port, mtu=mtu)
             )
-        return device
+        return device, plan
 
     def _needed_sources(self, view: View, far_nodes: Collection[Address], hops: NextHops) -> dict[int, str]:
         """

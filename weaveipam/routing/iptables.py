@@ -15,6 +15,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from weaveipam.routing.nft_netlink import generation
+
 PROGRAMS: Mapping[int, str] = {4: "iptables", 6: "ip6tables"}
 """The name of the binary for each IP version."""
 VARIANTS = ("nft", "legacy")
@@ -121,9 +123,17 @@ def has_ipv6() -> bool:
     return Path("/proc/thread-self/net/if_inet6").exists()
 
 
+def rules_generation() -> int | None:
+    """Returns a number that changes with the host's rules, or None if legacy tables make that impossible."""
+    return None if _has_legacy_tables() else generation()
+
+
+def legacy_tables(version: int) -> list[str]:
+    """Returns the names of the tables that exist in the legacy variant."""
+    with suppress(OSError):
+        return Path(_LEGACY_TABLES[version]).read_text().split()
+    return []
+
+
 def _has_legacy_tables() -> bool:
-    for path in _LEGACY_TABLES.values():
-        with suppress(OSError):
-            if Path(path).read_text():
-                return True
-    return False
+    return any(map(legacy_tables, PROGRAMS))

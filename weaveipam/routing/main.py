@@ -36,6 +36,7 @@ from weaveipam.routing.services.calico import tunnel_reports
 from weaveipam.routing.services.loop import Announcer
 from weaveipam.routing.state import State, StateFile
 from weaveipam.routing.tunnel_addresses import TunnelAddresses
+from weaveipam.routing.tunnel_tracking import TunnelTracking
 from weaveipam.system.log import PlainLog
 
 CHECK_S = 10.0
@@ -101,6 +102,9 @@ class RoutesLoop:
         """
         The inputs that the firewall thread last applied or tried to apply, or None before its first round.
         """
+        self._outcome: ReconcileResult | None = None
+        """The result of the last successful reconciliation."""
+        self._outcome_changed = threading.Event()
         self._route_rounds = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
         self._pods = PodRoutes(config.socket, log)
@@ -147,6 +151,7 @@ class RoutesLoop:
             host = Host(self._config, netlink, self._log)
             if self._config.pod_network:
                 self._tunnel_addresses.start(host.sources())
+                threading.Thread(target=self._watch_other_rules, name="other-rules", daemon=True).start()
             self._owners.start()
             self._announcer.start()
             threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
@@ -207,6 +212,9 @@ class RoutesLoop:
             self._state.publish(State(ready=False, detail=message))
             return
         self._log.update("kernel", None)
+        if outcome != self._outcome:
+            self._outcome = outcome
+            self._outcome_changed.set()
         self._pods.set_prefixes(outcome.prefixes)
         self._tunnel_addresses.set_desired(
             view.name, {} if view.state in _LEAVING else outcome.sources, view.pools
@@ -290,6 +298,15 @@ class RoutesLoop:
                 self._applied_inputs = inputs
                 self.wake()
             self._rules_due.wait(CHECK_S)
+
+    def _watch_other_rules(self) -> None:
+        """Reacts to changes in other programs' rules. Has its own thread, so that it delays no Service."""
+        tracking = TunnelTracking(self._config.track_tunnel, self._log)
+        while True:
+            self._outcome_changed.clear()
+            if self._outcome is not None:
+                tracking.reconcile(self._outcome.tunnel, time.monotonic())
+            self._outcome_changed.wait(CHECK_S)
 
     def _wait(self, netlink: Netlink, events: RouteEvents, host: Host) -> str:
         """Applies changes of the view and of local pods until a full reconciliation is due. Returns why."""

@@ -39,6 +39,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets, unserved
@@ -110,7 +111,9 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
             still_leads=election.still_leads,
         )
         if settings.http is not None:
-            await stack.enter_async_context(serve_health(election, *settings.http))
+            await stack.enter_async_context(
+                serve_health(election, Path(settings.socket), clock, *settings.http)
+            )
         # Every replica serves the webhook, so it has a manager that is independent of the election.
         webhook_manager = new_manager()
         webhook.register(webhook_manager, AdmissionReviews(client).decide, settings.webhook_port)

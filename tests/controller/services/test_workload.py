@@ -131,7 +131,7 @@ async def check_findings(cluster: ServiceCluster) -> None:
     async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
         pending, warnings = await service_check.read_problems(client)
     assert not warnings
-    findings = service_check.findings(ControllerState(leader_age_s=60), pending, "kube-system")
+    findings = service_check.findings(ControllerState(has_leader=True), pending, "kube-system")
     services = [Service(reduce_service(item)) for item in await cluster.items(SERVICES)]
     waiting = ["/".join(it.key) for it in services if it.is_load_balancer and not it.addresses]
     assert sorted(name for finding in findings for name in finding.services) == sorted(waiting)

@@ -90,7 +90,7 @@ class Registration:
         while not (await self._is_member()):  # noqa: ASYNC110 - the node has no signal
             await asyncio.sleep(CHECK_S * self._time_scale)
         await asyncio.sleep((NOTICE_S + random.uniform(0, nodes * SPREAD_S)) * self._time_scale)
-        return (await read_controller(self._client)).leader_age_s is None
+        return not (await read_controller(self._client)).has_leader
 
     async def _is_member(self) -> bool:
         node = await self._ask(GetFormationStatus())

@@ -267,11 +267,21 @@ def test_services_with_one_reason_are_one_finding() -> None:
     full = [services.Pending(f"n/full-{n}", 1, True, "Exhausted", "pool p is full") for n in range(9)]
     odd = [services.Pending(f"n/odd-{n}", 1, True, "InvalidAddress", f"`x{n}` is wrong") for n in range(9)]
     pending = [*full, *odd, services.Pending("n/unseen", 600), services.Pending("n/new", 1)]
-    found = list(services.findings(ControllerState(leader_age_s=600), pending, NAMESPACE))
+    found = list(services.findings(ControllerState(has_leader=True), pending, NAMESPACE))
 
     assert [9, 1, 1, 1, 1, 5, 1] == [len(finding.services) for finding in found]
     assert not any("`x" in finding.cure for finding in found)
     assert ("n/unseen",) == found[-1].services
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+@pytest.mark.parametrize("reason", ["", "DaemonsNotReady"])
+def test_a_service_is_pending_by_its_own_age(reason: str, *, has_leader: bool) -> None:
+    """One leader change or rollout is quiet, but a series of them does not hide a waiting Service."""
+    pending = [services.Pending(f"n/{age_s}", age_s, reason=reason) for age_s in (30, 60)]
+    (found,) = services.findings(ControllerState(has_leader), pending, NAMESPACE)
+
+    assert ("service-pending", ("n/60",)) == (found.kind, found.services)
 
 
 def keys_of(ring: KeyRing, folder: Path, reports: list[Report]) -> SharedKeys:

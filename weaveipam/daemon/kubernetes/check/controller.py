@@ -32,8 +32,7 @@ class ControllerState(NamedTuple):
     The defaults mean that a leader is expected soon, or that the state is unknown.
     """
 
-    leader_age_s: float | None = None
-    """Seconds since the current leader took over, or None if there is no leader."""
+    has_leader: bool = False
     cure: str = ""
     """How to fix the controller if it has no leader and none is expected soon. Otherwise empty."""
     why: str = ""
@@ -54,18 +53,18 @@ async def read_controller(client: Client) -> ControllerState:
     is_scaled_down = deployment is not None and deployment["spec"].get("replicas") == 0
     holder, renewed_s = (lease or {}).get("holderIdentity"), seconds_since((lease or {}).get("renewTime"))
     if deployment is None and lease is None:
-        return ControllerState(None, f"{APPLY}.", f"there is no Deployment {NAME}", is_installed=False)
-    if lease and holder and not is_scaled_down and abs(renewed_s) < LEADER_CHANGE_S:
-        return _state_with_leader(lease)
-    if (holder or not is_scaled_down) and (renewed := await _wait_for_renewal(client, lease)):
-        return _state_with_leader(renewed)
+        return ControllerState(cure=f"{APPLY}.", why=f"there is no Deployment {NAME}", is_installed=False)
+    if holder and not is_scaled_down and abs(renewed_s) < LEADER_CHANGE_S:
+        return ControllerState(has_leader=True)
+    if (holder or not is_scaled_down) and await _wait_for_renewal(client, lease):
+        return ControllerState(has_leader=True)
     kubectl = f"kubectl -n {namespace}"
     if deployment is None:
         cure = f"{APPLY}. If you want no controller, run `{kubectl} delete lease {NAME}`."
-        return ControllerState(None, cure, f"there is no Deployment {NAME}")
+        return ControllerState(cure=cure, why=f"there is no Deployment {NAME}")
     if is_scaled_down:
         cure = f"Run `{kubectl} scale deployment {NAME} --replicas=2`."
-        return ControllerState(None, cure, "its Deployment is scaled to 0")
+        return ControllerState(cure=cure, why="its Deployment is scaled to 0")
     return await explain(client, deployment, lease)
 
 
@@ -83,16 +82,12 @@ async def explain(client: Client, deployment: Object, lease: Object | None) -> C
     pod = max(pods, key=lambda pod: pod.phase.value)  # one working pod is enough for a leader
     if pod.phase is not Phase.RUNNING:
         cure, state = advice(pod, f"deployment/{NAME}", namespace)
-        return ControllerState(None, cure, f"its pod {state}")
+        return ControllerState(cure=cure, why=f"its pod {state}")
     log = f"`kubectl -n {namespace} logs {pod.name}`"
     if lease is not None:
-        return ControllerState(None, f"Correct the error in {log}.", "its pod does not renew the Lease")
+        return ControllerState(cure=f"Correct the error in {log}.", why="its pod does not renew the Lease")
     cure = f"{APPLY}. If that does not help, see {log}."
-    return ControllerState(None, cure, f"its pod runs, but there is no Lease {NAME}")
-
-
-def _state_with_leader(lease: Object) -> ControllerState:
-    return ControllerState(leader_age_s=seconds_since(lease.get("acquireTime")))
+    return ControllerState(cure=cure, why=f"its pod runs, but there is no Lease {NAME}")
 
 
 async def _read_lease(client: Client) -> Object | None:
@@ -101,9 +96,9 @@ async def _read_lease(client: Client) -> Object | None:
     return None if lease is None else lease.get("spec") or {}
 
 
-async def _wait_for_renewal(client: Client, before: Object | None) -> Object | None:
+async def _wait_for_renewal(client: Client, before: Object | None) -> bool:
     """
-    Waits for a renewal of the Lease, and returns the new `spec`, or None after `RENEWAL_S`.
+    Returns whether the Lease is renewed within `RENEWAL_S`.
 
     A renewal proves that there is a leader even if a clock is wrong, so clock skew causes no finding.
     """
@@ -117,5 +112,5 @@ async def _wait_for_renewal(client: Client, before: Object | None) -> Object | N
             and lease.get("holderIdentity")
             and lease.get("renewTime") != (before or {}).get("renewTime")
         ):
-            return lease
-    return None
+            return True
+    return False

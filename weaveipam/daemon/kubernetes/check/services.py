@@ -40,6 +40,8 @@ ENABLE = (
     "(deploy/addon/all beside another pod network)."
 )
 
+_TRANSIENT = ("", "DaemonsNotReady")
+"""The reasons with which a new Service briefly waits during a leader change or a rollout."""
 _CURES = {
     FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
     "Exhausted": "Add a range, or delete a Service",
@@ -153,17 +155,11 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
         )
         yield Finding(CONTROLLER_DOWN, controller.cure, cause, services=_names(served))
     elif not controller.cure:
-        yield from _rejection_findings([service for service in served if service.reason])
-        leader_age_s = controller.leader_age_s or 0.0
-        if unprocessed := [
-            service
-            for service in served
-            if not service.reason and min(service.pending_s, leader_age_s) >= LEADER_CHANGE_S
-        ]:
+        overdue = [it for it in served if it.reason not in _TRANSIENT or it.pending_s >= LEADER_CHANGE_S]
+        yield from _rejection_findings([service for service in overdue if service.reason])
+        if unprocessed := [service for service in overdue if not service.reason]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
-            cause = (
-                f"{_describe_pending(unprocessed)}. The controller is running, but has reported no reason."
-            )
+            cause = f"{_describe_pending(unprocessed)}. The controller has reported no reason."
             yield Finding(PENDING, cure, cause, services=_names(unprocessed))
     if disabled := [service for service in pending if not service.is_enabled]:
         cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."

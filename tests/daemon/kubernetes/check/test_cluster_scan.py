@@ -246,6 +246,8 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
 
     await site.admin.patch(SERVICES, "web", json.loads(finding.cure.split("'")[1]), "default", part="status")
     assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True)) == []
+    web = await site.admin.get(SERVICES, "web", "default")
+    assert web["status"]["loadBalancer"]["ingress"][0]["ip"] == "192.0.2.9"
 
 
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:

@@ -19,9 +19,9 @@ from weaveipam.kube.client import Client, Object
 from weaveipam.kube.service_status import announced_by, is_announced
 
 _CLEAR = (
-    "If you disabled Services on purpose, delete these Services, or clear the status of each: "
+    "If you disabled Services on purpose, delete these Services, or clear the conditions of each: "
     """`kubectl -n NAMESPACE patch service NAME --subresource status --type merge """
-    """-p '{"status":{"loadBalancer":null}}'`."""
+    """-p '{"status":{"conditions":null}}'`."""
 )
 
 

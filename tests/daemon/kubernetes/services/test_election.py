@@ -181,6 +181,14 @@ def test_an_excluded_node_announces_nothing() -> None:
     assert choice(service("a"), labels=labels, hosts=ignoring).here
 
 
+@pytest.mark.parametrize("entry", [LOCAL, REMOTE])
+def test_an_endpoint_on_an_excluded_node_is_explained(entry: Announced) -> None:
+    """If the only endpoint of a `Local` Service is on an excluded node, the reason mentions the label."""
+    found = choice(service("b", entry, is_local=True), labels={"b": {EXCLUDED: ""}})
+
+    assert f"node b has the label {EXCLUDED}" in found.why
+
+
 @pytest.mark.parametrize(
     ("endpoints", "is_local", "here"),
     [("", False, True), ("a", True, True), ("b", True, False), ("", True, False)],

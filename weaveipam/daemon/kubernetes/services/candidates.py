@@ -34,9 +34,7 @@ _INTERNAL_DEVICES = re.compile(
     r"antrea|azv|br-[0-9a-f]{12}|br-int|cilium|cni|docker|eni|flannel|genev|kube-|ovn|tap|virbr|vxlan|weave"
 )
 """Matches the start of the names of pod networks' and hypervisors' devices, which lead to no client."""
-_EXCLUDED_ADVICE = (
-    "Remove it, or set routes.ignore_exclude_label (in Helm: services.announceFromControlPlane)"
-)
+EXCLUDED_ADVICE = "Remove it, or set routes.ignore_exclude_label (in Helm: services.announceFromControlPlane)"
 _SETTINGS = "the announcers of its pool, or the LBNodeAgents of its group"
 
 
@@ -329,7 +327,7 @@ class Candidates:
                 f"no node has the labels {rule.labels}. Label one, or change {_SETTINGS}",
             ),
             (links, f"no node has an interface {named}. Check routes.interfaces, and {_SETTINGS}"),
-            (included, f"its nodes have the label {EXCLUDED}. {_EXCLUDED_ADVICE}"),
+            (included, f"its nodes have the label {EXCLUDED}. {EXCLUDED_ADVICE}"),
             (live, f"its nodes are down: {_abbreviate(included)}"),
             (running, f"weaveipam routes does not run on {_abbreviate(live)}. Start it"),
             (up, f"the link is down: {_abbreviate(unplugged)}"),

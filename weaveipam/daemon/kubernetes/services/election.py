@@ -32,7 +32,13 @@ from typing import Literal, NamedTuple, TypeVar
 from weaveipam.client import responses
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
-from weaveipam.daemon.kubernetes.services.candidates import Candidates, PoolRules, Rule, Segment
+from weaveipam.daemon.kubernetes.services.candidates import (
+    EXCLUDED_ADVICE,
+    Candidates,
+    PoolRules,
+    Rule,
+    Segment,
+)
 from weaveipam.daemon.kubernetes.services.layout import Layout, layouts_of
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
@@ -396,7 +402,8 @@ class NodeElection:
         failures = self._failures.get(address, {})
         node = self._elect_on(segment, choice.address, services, failures)
         if node is None:
-            return choice._replace(why=segment.why_none or _explain_no_node(failures), reason="NoNode")
+            why = segment.why_none or self._explain_no_node(address, services)
+            return choice._replace(why=why, reason="NoNode")
         if self._inherits(choice.address, services, segment, node):
             node = self._me
         choice = choice._replace(
@@ -519,7 +526,7 @@ class NodeElection:
         if not nodes and not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         if not nodes:
-            why = self._candidates.remote(rule).why_none or _explain_no_node(self._failures.get(address, {}))
+            why = self._candidates.remote(rule).why_none or self._explain_no_node(address, services)
             return choice._replace(why=why, reason="NoNode")
         is_local = any(service.is_local for service in services)
         which = "nodes with a ready endpoint" if is_local else "all nodes"
@@ -527,6 +534,16 @@ class NodeElection:
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
             why = f"this node has the label {EXCLUDED}"
         return choice._replace(here=self._me in nodes, announced=True, why=why)
+
+    def _explain_no_node(self, address: Address, services: Sequence[AnnouncedService]) -> str:
+        """Explains why no node announces an address, although its segment has candidates."""
+        if failures := self._failures.get(address):
+            return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
+        why = "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
+        for name in sorted(_required_nodes(services) or ()):
+            if name in self._profiles and self._profiles[name].is_excluded:
+                return f"{why}. The endpoint's node {name} has the label {EXCLUDED}. {EXCLUDED_ADVICE}"
+        return why
 
     def _remote_candidates(
         self, address: Address, rule: Rule, services: Sequence[AnnouncedService]
@@ -719,13 +736,6 @@ def _elect_node(
 def _explain_choice(node: str, services: Sequence[AnnouncedService]) -> str:
     has_endpoint = any(node in service.endpoints for service in services)
     return "it has a ready endpoint" if has_endpoint else "it forwards to endpoints elsewhere"
-
-
-def _explain_no_node(failures: Mapping[str, str]) -> str:
-    """Explains why no node announces this address, although its segment has candidates."""
-    if failures:
-        return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
-    return "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
 
 
 def _required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | None:

@@ -499,6 +499,22 @@ async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
     assert [] == [*sandboxes.findings(stuck, {"a"}, NAMESPACE)]
 
 
+async def test_a_new_or_rebooted_node_has_no_stuck_pods(site: Site) -> None:
+    """A missing network counts neither while the node's daemon starts, nor once the Node is Ready."""
+    await site.set_arguments("--install-cni")
+    await set_node(site.admin, "a", "False")
+    no_secret = ("FailedMount", 'secret "later" not found')
+    await wait_for_sandbox(site, "early", ("NetworkNotReady", "cni plugin not initialized"), no_secret)
+    await wait_for_sandbox(site, "failing", ("FailedCreatePodSandBox", NO_PLUGIN))
+    await stuck_pods(site, "early", "failing")
+
+    await set_pod(site.admin, DAEMON_SET, "a", CREATING)
+    await stuck_pods(site)
+    await set_pod(site.admin, DAEMON_SET, "a", RUNNING)
+    await set_node(site.admin, "a")
+    await stuck_pods(site, "failing")
+
+
 async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
     """A finding ends with the error, although Multus appends its own configuration to the message."""
     await site.set_arguments("--no-pod-network")

@@ -58,6 +58,8 @@ class NodeState(NamedTuple):
 
     host: Host = Host.UNKNOWN
     pod: PodState = PodState(Phase.MISSING)
+    is_ready: bool = False
+    """Whether the Node is Ready, which implies that the runtime has a network configuration."""
 
 
 class Newcomers(NamedTuple):
@@ -97,7 +99,7 @@ async def read_restarting(
     states = await read_nodes(client, [*down_s, *sorted(alive, key=lambda name: name not in suspects)])
     return {
         name
-        for name, (host, pod) in states.items()
+        for name, (host, pod, _) in states.items()
         if host is Host.RUNNING
         if pod.is_in_replacement or (pod.phase is Phase.MISSING and down_s.get(name, NO_POD_S) < NO_POD_S)
     }
@@ -164,8 +166,8 @@ async def _read_node(client: Client, name: str) -> NodeState:
     node = await get_or_none(client, NODES, name) if is_valid_name else None
     if node is None:
         return NodeState(Host.NO_NODE)
-    if condition_of(node, "Ready").get("status") in {"True", "False"}:
-        return NodeState(Host.RUNNING, (await read_pods(client, DAEMON_SET, name))[0])
+    if (ready := condition_of(node, "Ready").get("status")) in {"True", "False"}:
+        return NodeState(Host.RUNNING, (await read_pods(client, DAEMON_SET, name))[0], ready == "True")
     return NodeState(Host.OUT_OF_SERVICE if OUT_OF_SERVICE in taints_of(node) else Host.SILENT)
 
 
@@ -189,7 +191,7 @@ def findings(
     """
     all_states = {**newcomers.states, **(states or dict.fromkeys(unreachable, NodeState()))}
     by_state: dict[object, list[str]] = {}
-    for name, (host, pod) in sorted(all_states.items()):
+    for name, (host, pod, _) in sorted(all_states.items()):
         has_joined = pod.phase is Phase.RUNNING and name in unreachable
         by_state.setdefault((host, pod.phase, pod.image, has_joined), []).append(name)
     uninspected = [name for name in unreachable if name not in all_states]

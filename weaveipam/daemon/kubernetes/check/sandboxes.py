@@ -9,13 +9,16 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from weaveipam.core.protocol.findings import FINDINGS_MAX, REQUESTS_REFUSED, Reference, one_line
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
+from weaveipam.daemon.kubernetes.check.pods import Phase
 from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION
 from weaveipam.kube.client import ANY_VERSION, EVENTS, PODS, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET
@@ -28,7 +31,8 @@ NAMESPACES_MAX = 10
 _MESSAGE_CHARACTERS_MAX = 500
 
 _WITHOUT_ADDRESS = "spec.nodeName!=,status.podIP=,status.phase!=Succeeded,status.phase!=Failed"
-_FAILURES = frozenset({"FailedCreatePodSandBox", "NetworkNotReady"})
+_NOT_READY = "NetworkNotReady"
+_FAILURES = frozenset({"FailedCreatePodSandBox", _NOT_READY})
 _PROGRESS = frozenset({"Pulling", "Pulled", "Created", "Started", "Failed", "BackOff"})
 """The reasons of events about containers, which the kubelet handles only after the network is set up."""
 _ANY_NETWORK = re.compile(r"\b(network|plugin|cni)\b", re.IGNORECASE)
@@ -73,18 +77,35 @@ async def read_stuck(client: Client, daemons: Object | None, failing_s: float = 
         return []
     namespaces = [*dict.fromkeys(pod["namespace"] for pod in waiting)][:NAMESPACES_MAX]
     fields = "involvedObject.kind=Pod,source=kubelet"
-    events: dict[str, list[_Event]] = {}
+    events: dict[str, list[_Event]] = defaultdict(list)
     for page in await asyncio.gather(
         *(client.listing(EVENTS, namespace, fields=fields, keep=_reduce_event) for namespace in namespaces)
     ):
         for item in page.items:
-            events.setdefault(item["uid"], []).append(item["event"])
+            events[item["uid"]].append(item["event"])
     relevant = _ANY_NETWORK if is_pod_network(daemons) else _OUR_NETWORK
-    return sorted(
-        StuckPod(f"{pod['namespace']}/{pod['name']}", pod["node"], message)
-        for pod in waiting
-        if relevant.search(message := _lasting_failure(events.get(pod["uid"], ()), failing_s))
+    suspects = [pod for pod in waiting if relevant.search(_lasting_failure(events[pod["uid"]], failing_s))]
+    # Only some Nodes are read, so start with those whose kubelets have complained last.
+    suspects.sort(
+        key=lambda pod: max(it for it in events[pod["uid"]] if it.reason in _FAILURES), reverse=True
     )
+    nodes = await read_nodes(client, [*dict.fromkeys(pod["node"] for pod in suspects)])
+    stuck = []
+    for pod in suspects:
+        current = _current_events(events[pod["uid"]], nodes.get(pod["node"], NodeState()))
+        if relevant.search(message := _lasting_failure(current, failing_s)):
+            stuck.append(StuckPod(f"{pod['namespace']}/{pod['name']}", pod["node"], message))
+    return sorted(stuck)
+
+
+def _current_events(events: Sequence[_Event], node: NodeState) -> Sequence[_Event]:
+    """Returns a pod's events without those that are outdated, or expected while the node's daemon starts."""
+    if node.pod.phase is Phase.STARTING:
+        return ()
+    if node.host is Host.RUNNING and not node.is_ready:
+        return events
+    # No event says that the network has become ready, and the pod may now be waiting for a volume.
+    return [event for event in events if event.reason != _NOT_READY]
 
 
 def _if_waiting(pod: Object) -> Object:

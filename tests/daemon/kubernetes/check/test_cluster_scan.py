@@ -515,6 +515,24 @@ async def test_a_new_or_rebooted_node_has_no_stuck_pods(site: Site) -> None:
     await stuck_pods(site, "failing")
 
 
+@pytest.mark.parametrize(
+    ("plugin", "error", "advice"),
+    [
+        ("istio-cni", 'failed to find plugin "istio-cni" in path [/opt/cni/bin]', "CNI plugin istio-cni,"),
+        ("istio-cni", "Unauthorized", "CNI plugin istio-cni,"),
+        ("portmap", 'failed to find plugin "portmap"', "rollout restart"),
+        ("macvlan", 'failed to find plugin "weaveipam"', "rollout restart"),
+        ("macvlan", "the pool is full", "`weaveipam check` on a"),
+    ],
+)
+def test_the_advice_follows_the_failing_plugin(plugin: str, error: str, advice: str) -> None:
+    """Another plugin in the chain is blamed for its own errors, but not for ours."""
+    message = f'error adding pod to CNI network "weaveipam": plugin type="{plugin}" failed (add): {error}'
+    (found,) = sandboxes.findings([sandboxes.StuckPod("n/p", "a", message)], (), NAMESPACE)
+
+    assert advice in found.cure
+
+
 async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
     """A finding ends with the error, although Multus appends its own configuration to the message."""
     await site.set_arguments("--no-pod-network")

@@ -45,6 +45,11 @@ _SHIM_CONFIG = re.compile(r"\s*': StdinData: .*")
 _NO_PLUGIN = re.compile(
     r"failed to find plugin|cni plugin not initialized|no CNI configuration", re.IGNORECASE
 )
+_PLUGIN = re.compile(r'(?:plugin type=|failed to find plugin )\\*"([\w.-]+)')
+"""Matches a plugin's name in an error of libcni. Nested calls have the innermost plugin last."""
+_OUR_PLUGINS = re.compile("weaveipam.*|loopback|portmap|ptp|whereabouts")
+_DELEGATING_PLUGINS = re.compile("multus.*|.*vlan|.*sriov|bridge|dummy|host-device|ipoib|ovs|tap")
+"""Matches the plugins that call an IPAM plugin, and so report our errors under their own name."""
 
 
 class StuckPod(NamedTuple):
@@ -148,19 +153,37 @@ def findings(
         if pod.node not in explained_nodes:
             # Multus and CRI-O put the pod's name and IDs into their messages.
             words = (word for word in pod.message.split() if word.isalpha())
-            groups.setdefault(" ".join(words), []).append(pod)
+            groups.setdefault(" ".join((_other_plugin(pod.message), *words)), []).append(pod)
     for pods in sorted(groups.values(), key=len, reverse=True)[:FINDINGS_MAX]:
         names, nodes = listed([pod.name for pod in pods]), tuple(sorted({pod.node for pod in pods}))
         subject = f"Pods {names} have" if pods[1:] else f"Pod {names} has"
         message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
         cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
-        if _NO_PLUGIN.search(pods[0].message):
-            cure = (
-                "Check that the Helm values podNetwork.cniBinDir and podNetwork.cniConfDir are the container "
-                f"runtime's directories. To reinstall the files, run `kubectl -n {namespace} rollout restart "
-                f"daemonset/{DAEMON_SET}`."
-            )
-            yield Finding(POD_STUCK, cure, cause, nodes)
-        else:
-            cure = f"Correct that error. To check the node, run `weaveipam check` on {nodes[0]}."
-            yield Finding(POD_STUCK, cure, cause, nodes, causes=(Reference(REQUESTS_REFUSED),))
+        causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
+        yield Finding(POD_STUCK, _advise(pods[0].message, nodes[0], namespace), cause, nodes, causes=causes)
+
+
+def _advise(message: str, node: str, namespace: str) -> str:
+    """Returns the remedy for a kubelet's error."""
+    if plugin := _other_plugin(message):
+        return (
+            f"Repair or reinstall the CNI plugin {plugin}, which is not part of weaveipam. If it is a "
+            "leftover, remove its entry from the CNI configuration, usually in /etc/cni/net.d on each node."
+        )
+    if _NO_PLUGIN.search(message):
+        return (
+            "Check that the Helm values podNetwork.cniBinDir and podNetwork.cniConfDir are the container "
+            f"runtime's directories. To reinstall the files, run `kubectl -n {namespace} rollout restart "
+            f"daemonset/{DAEMON_SET}`."
+        )
+    return f"Correct that error. To check the node, run `weaveipam check` on {node}."
+
+
+def _other_plugin(message: str) -> str:
+    """Returns the third-party plugin that has failed, or "" if the error may come from one of ours."""
+    names: list[str] = _PLUGIN.findall(message)
+    if not names or _OUR_PLUGINS.fullmatch(names[-1]):
+        return ""
+    if _DELEGATING_PLUGINS.fullmatch(names[-1]) and not _NO_PLUGIN.search(message):
+        return ""
+    return names[-1]

@@ -58,9 +58,9 @@ async def find_nothing(*, cached: bool = False) -> Sequence[Finding]:  # noqa: A
 
 FindRestarting: TypeAlias = Callable[[Collection[str]], Awaitable[Collection[str]]]
 """
-A function that returns the members whose pod is being replaced, and whose grace period is not over.
+A function that returns the members whose pod is being replaced or whose Node is being deleted.
 
-It considers the members whose state has changed recently, and those that the caller names.
+It considers the members whose state has changed within a grace period, and those that the caller names.
 """
 
 

@@ -111,7 +111,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         emit(documents, *tables, facts=facts)
     unanswered = {member["name"] for member in response.get("unanswered", ()) if not member.get("earlier")}
     if skipped := ", ".join(name for name in response.get("restarting", ()) if name in unanswered):
-        print(f"notice: not checked, because the pod is being replaced: {skipped}", file=sys.stderr)
+        print(f"notice: not checked, because of a rollout or scale-down: {skipped}", file=sys.stderr)
     for notice in notices():
         print(f"notice: {notice}", file=sys.stderr)
     if problems:

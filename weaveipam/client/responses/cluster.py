@@ -266,6 +266,6 @@ class ClusterCheck(TypedDict):
     findings: NotRequired[list[KubernetesFinding]]
     """The problems that this daemon found in Kubernetes resources."""
     restarting: NotRequired[list[str]]
-    """The members whose Kubernetes pod is just being replaced. `problems` omits what that explains."""
+    """The members in a Kubernetes rollout or scale-down. `problems` omits what that explains."""
     problems: NotRequired[list[ClusterProblem]]
     """All problems with each cause once, including full pools and the settings in which members differ."""

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from ring.ring import Peer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, slice_of
@@ -31,13 +32,14 @@ from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
-from weaveipam.daemon.kubernetes.check import controller, nodes, sandboxes, services
+from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, read_restarting
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
+from weaveipam.kube import policies
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
     CONFIG_MAPS,
@@ -52,7 +54,7 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
-from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SLICES
+from weaveipam.kube.discovery import DAEMON_SET, NODE_BINDINGS, OBJECT, SLICES
 from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.node import OUT_OF_SERVICE
@@ -363,6 +365,42 @@ async def test_only_a_replaced_pod_on_a_running_node_has_a_grace_period(site: Si
             await asyncio.sleep(0.05)
     alive = [replace(member, state=MemberState.ALIVE, seconds_in_state=3600) for member in members]
     assert await read_restarting(site.daemon, alive, ("replaced", "between")) == {"replaced"}
+
+
+@pytest.mark.parametrize("count", [1, INSPECTED_MAX])
+async def test_a_scale_down_has_a_grace_period(site: Site, count: int) -> None:
+    """Members whose Node is being deleted are excused for a while, unlike failed or external hosts."""
+    deleted = [f"deleted-{number}" for number in range(count)]
+    down_s = dict.fromkeys((*deleted, "tainted", "failed", "outside"), 90.0) | {"late": scale_down.REMOVAL_S}
+    members = [
+        MemberView(Peer(name, 1), Endpoint(name, 1), MemberState.DEAD, seconds, 0, is_self=False)
+        for name, seconds in down_s.items()
+    ]
+    bindings = "".join(f"{it.peer} uid\n" for it in members if it.peer.name != "outside")
+    await site.admin.patch(CONFIG_MAPS, NODE_BINDINGS, {"data": {"bindings": bindings}}, NAMESPACE)
+    await set_node(site.admin, "failed", "Unknown")
+    taint = {"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}
+    await site.admin.create(NODES, {"metadata": {"name": "tainted"}, "spec": {"taints": [taint]}})
+
+    async with asyncio.timeout(PATIENCE_S):
+        while await scale_down.read_departing(site.daemon, members) != {*deleted, "tainted"}:  # noqa: ASYNC110 - a cache
+            await asyncio.sleep(0.05)
+
+
+async def test_a_rollout_of_the_enforcer_is_no_problem(site: Site) -> None:
+    """A new kube-router pod that is starting causes no finding, but one that crashes does."""
+    preset = MANIFESTS.parent / "presets/network-policy"
+    daemons = await site.daemon_set()
+    enforcer = {"metadata": {"name": policies.ENFORCER}, "spec": daemons["spec"]}
+    await site.admin.create(DAEMON_SETS, enforcer, NAMESPACE)
+    daemons["metadata"] = yaml.safe_load((preset / "enforced-by.yaml").read_text())["metadata"]
+    daemons["status"]["numberReady"] = 1
+
+    for state, count in ((CREATING, 0), (CRASHING, 1)):
+        await set_pod(site.admin, policies.ENFORCER, "a", state)
+        async with asyncio.timeout(PATIENCE_S):
+            while len(await enforcement.policy_findings(site.daemon, daemons)) != count:  # noqa: ASYNC110 - a cache
+                await asyncio.sleep(0.05)
 
 
 async def test_an_invalid_token_needs_a_restart(site: Site) -> None:

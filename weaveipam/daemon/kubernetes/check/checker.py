@@ -24,6 +24,7 @@ from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, api_failure_finding, scan_cluster
 from weaveipam.daemon.kubernetes.check.nodes import read_restarting
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
+from weaveipam.daemon.kubernetes.check.scale_down import read_departing
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.tasks import start_task
@@ -112,11 +113,13 @@ class Checker:
     async def find_restarting(self, suspects: Collection[str]) -> Collection[str]:
         """Implements `FindRestarting`. No member gets a grace period if the API server does not respond."""
         member_list = await self._ask(GetMembers())
+        names: set[str] = set()
         if isinstance(member_list, MemberList):
             with suppress(ApiError, ConfigError, TimeoutError):
                 async with asyncio.timeout(RESTARTING_TIMEOUT_S):
-                    return await read_restarting(self._client, member_list.members, suspects)
-        return ()
+                    names |= await read_restarting(self._client, member_list.members, suspects)
+                    names |= await read_departing(self._client, member_list.members)
+        return names
 
     def counts(self) -> dict[str, int] | None:
         """

@@ -56,7 +56,7 @@ class Members(NamedTuple):
     names: frozenset[str] = frozenset()
     """The names of all members that have not been removed."""
     unreachable: tuple[str, ...] = ()
-    """The names of the unreachable members, except those whose pod is just being replaced."""
+    """The names of the unreachable members, except those that a rollout or a scale-down explains."""
     earlier_identities: tuple[str, ...] = ()
     """
     The identities that members had before they lost their state, and that were never removed.

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
+from weaveipam.daemon.kubernetes.check.pods import read_pods
 from weaveipam.kube import policies
 from weaveipam.kube.client import DAEMON_SETS, NODES, Client, Object
 from weaveipam.kube.objects import only_identity
@@ -52,6 +53,8 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
             cause = "kube-router also runs on unswitched nodes, where it bypasses the old network's policies."
             return [Finding(POLICIES, cure, cause)]
         unprotected -= enforcer["status"]["numberReady"]
+        if unprotected > 0:  # expected during a rollout, and on a new node
+            unprotected -= sum(pod.is_in_replacement for pod in await read_pods(client, policies.ENFORCER))
     if unprotected <= 0:
         return []
     pods = f"-l app.kubernetes.io/name={policies.ENFORCER}"

@@ -160,10 +160,15 @@ def _if_without_network(new_s: float, node: Object) -> Object:
     return {"name": node["metadata"]["name"]} if is_missing and age_s(node) >= new_s else {}
 
 
-async def _read_node(client: Client, name: str) -> NodeState:
+async def get_node(client: Client, name: str) -> Object | None:
+    """Returns a member's Node, or None if it has none. API client errors propagate."""
     # A host outside Kubernetes can have a name that is not valid in a URL path.
     is_valid_name = name.replace("-", "").replace(".", "").isalnum()
-    node = await get_or_none(client, NODES, name) if is_valid_name else None
+    return await get_or_none(client, NODES, name) if is_valid_name else None
+
+
+async def _read_node(client: Client, name: str) -> NodeState:
+    node = await get_node(client, name)
     if node is None:
         return NodeState(Host.NO_NODE)
     if (ready := condition_of(node, "Ready").get("status")) in {"True", "False"}:

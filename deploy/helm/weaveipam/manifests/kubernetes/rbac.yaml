@@ -31,10 +31,11 @@ rules:
     resourceNames: [weaveipam-cluster]
     verbs: [get, update]
   # To record a new daemon's Node, in case the Node is deleted while no controller is running.
+  # `check` reads it to recognize a scale-down.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-nodes]
-    verbs: [patch]
+    verbs: [get, patch]
   # To share the gossip encryption key.
   - apiGroups: [""]
     resources: [secrets]

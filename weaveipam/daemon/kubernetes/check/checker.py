@@ -44,8 +44,12 @@ How many of the first live members consider becoming a reporter.
 To decide, a member must look up the Nodes of the members before it. This limit keeps the rest of a large
 cluster from sending those requests.
 """
-METRICS_S = 60.0
-"""Minimum seconds between two scans for the metrics."""
+METRICS_S = 55.0
+"""
+Seconds from a scrape to the scan that it schedules.
+
+The usual scrape intervals divide a minute, so the scan ends just before a scrape, which schedules the next.
+"""
 WEB_UI_S = 15.0
 """Minimum seconds between two scans for the web UI."""
 RECENT_S = 60.0
@@ -88,7 +92,7 @@ class Checker:
         self._scanned_at = -math.inf
         """When the scan that produced `_findings` started."""
         self._counts: dict[str, int] | None = None
-        self._counted_at = -math.inf
+        self._has_counted = False
         self._has_node: dict[str, bool] = {}
         """Whether each member that sorts before this daemon has a Node, by member name."""
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -125,11 +129,10 @@ class Checker:
         """
         Returns the number of findings of each kind in the last scan for the metrics, without waiting.
 
-        Starts a new scan in the background if one is due. The result is None if this daemon is not a
+        Schedules the next scan unless one is scheduled. The result is None if this daemon is not a
         reporter, or until its first scan has finished.
         """
-        if time.monotonic() >= self._counted_at + self._metrics_s and self._is_idle("metrics"):
-            self._counted_at = time.monotonic()
+        if self._is_idle("metrics"):
             self._tasks["metrics"] = start_task(self._refresh_counts(), "check for metrics")
         return self._counts
 
@@ -140,6 +143,13 @@ class Checker:
         await self._scan()
 
     async def _refresh_counts(self) -> None:
+        if not self._has_counted:
+            self._has_counted = True
+            await self._count()
+        await asyncio.sleep(self._metrics_s)
+        await self._count()
+
+    async def _count(self) -> None:
         if await self._is_reporter():
             kinds = [finding.kind for finding in await self._scan()]
             self._counts = {kind: kinds.count(kind) for kind in KINDS}

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from weaveipam.routing.state import State, StateFile, read_state
+from weaveipam.config.options import ROUTES_SOCKET_NAME
+from weaveipam.routing.state import HEARTBEAT_NAME, State, StateFile, read_state
 
 
 def test_a_state_counts_while_its_process_runs(tmp_path: Path) -> None:
@@ -26,3 +27,17 @@ def test_a_state_counts_while_its_process_runs(tmp_path: Path) -> None:
     assert late.lock()
     assert not read_state(socket).ready, "it has said nothing yet"
     late.close()
+
+
+def test_the_heartbeat_ends_with_the_socket(tmp_path: Path) -> None:
+    """Neither systemd nor the kubelet gets a heartbeat from a process whose socket was deleted."""
+    state, beats = StateFile(str(tmp_path / "api.sock")), list[str]()
+    assert state.lock()
+    (tmp_path / ROUTES_SOCKET_NAME).touch()
+    state.beat(lambda: beats.append("before"))
+    (tmp_path / HEARTBEAT_NAME).unlink()
+
+    (tmp_path / ROUTES_SOCKET_NAME).unlink()
+    state.beat(lambda: beats.append("after"))
+    state.close()
+    assert (["before"], False) == (beats, (tmp_path / HEARTBEAT_NAME).exists())

@@ -55,8 +55,8 @@ def docker(*, log_format: str | None, **options: Any) -> None:
     # These imports are slow, so they are deferred to keep --help fast.
     import asyncio  # noqa: PLC0415 - see above
 
-    from weaveipam.daemon.notify import Notifier  # noqa: PLC0415 - see above
     from weaveipam.integrations.docker.main import DriverSettings, run  # noqa: PLC0415 - see above
+    from weaveipam.system.notify import Notifier  # noqa: PLC0415 - see above
     from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above
 
     settings = DriverSettings(daemon=client().endpoint.path, **options)

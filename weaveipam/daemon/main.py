@@ -54,10 +54,10 @@ from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
 from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.listeners import ApiSources, open_listeners
+from weaveipam.daemon.liveness import feed_watchdog
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, collect_counters
 from weaveipam.daemon.network_check import Inspector
-from weaveipam.daemon.notify import Notifier
 from weaveipam.daemon.paging import ask_in_pages
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.previous_cluster.guard import Guard
@@ -81,6 +81,7 @@ from weaveipam.daemon.transport.inbox import Inbox
 from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.kube.access import from_pod
+from weaveipam.system.notify import Notifier
 
 
 class WrongPoolsError(ConfigError):
@@ -191,7 +192,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
             "reload": _reload_on_signal(reloader, reload_signal),
             "claims": claims.run(metrics.ask),
             "previous cluster": guard.run(ask),
-            "watchdog": notifier.feed_watchdog(),
+            "watchdog": feed_watchdog(notifier),
             **kubernetes.tasks(),
             "addresses": keep_endpoint_current(advertised, transport, driver.ask, reporter),
             "inspector": inspector.run(ask, problems, reloader.acknowledged),

@@ -38,6 +38,7 @@ from weaveipam.routing.state import State, StateFile
 from weaveipam.routing.tunnel_addresses import TunnelAddresses
 from weaveipam.routing.tunnel_tracking import TunnelTracking
 from weaveipam.system.log import PlainLog
+from weaveipam.system.notify import Notifier
 
 CHECK_S = 10.0
 """The most seconds between two full reconciliations, which repair what no notification has reported."""
@@ -96,6 +97,7 @@ class RoutesLoop:
         self._rules_due = threading.Event()
         self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
+        self._notifier = Notifier(os.environ)
         self._firewall_inputs = FirewallInputs()
         """The inputs for the firewall rules, except the Service addresses, which the announcer supplies."""
         self._applied_inputs: FirewallInputs | None = None
@@ -157,7 +159,7 @@ class RoutesLoop:
             threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
             why = ""
             while not self._ended:
-                self._state.beat()
+                self._state.beat(self._notifier.keep_alive)
                 with self._route_rounds.track_round():
                     view, changed = self._owners.take()
                     if view is not None and view.known:

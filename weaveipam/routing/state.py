@@ -10,7 +10,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, NamedTuple
@@ -74,10 +74,11 @@ class StateFile:
         json.dump(state._asdict(), self._file)
         self._file.flush()
 
-    def beat(self) -> None:
-        """Creates the heartbeat file, unless a file that only a restart creates again was deleted."""
+    def beat(self, keep_alive: Callable[[], None]) -> None:
+        """Calls `keep_alive` and creates the heartbeat file, unless a deleted file requires a restart."""
         with suppress(OSError):
             if self._path.exists() and self._path.with_name(ROUTES_SOCKET_NAME).exists():
+                keep_alive()
                 self._path.with_name(HEARTBEAT_NAME).touch()
 
     def close(self) -> None:

@@ -1,5 +1,5 @@
 """
-Reports the daemon's state to systemd, and sends its watchdog keep-alives.
+Reports the process's state to systemd, and sends its watchdog keep-alives.
 
 This implements the sd_notify protocol, in which each message is a datagram with `NAME=value` lines, sent to
 the Unix socket `$NOTIFY_SOCKET`. If that variable is not set, nothing is sent.
@@ -7,7 +7,6 @@ the Unix socket `$NOTIFY_SOCKET`. If that variable is not set, nothing is sent.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import socket
@@ -31,30 +30,24 @@ class Notifier:
         usec = environ.get("WATCHDOG_USEC", "")
         ours = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         self.watchdog_s: float | None = int(usec) / 1e6 if ours and usec.isdecimal() and int(usec) else None
-        """Seconds without a keep-alive after which systemd kills the daemon, or None if it never does."""
+        """Seconds without a keep-alive after which systemd kills the process, or None if it never does."""
 
     def ready(self, status: str) -> None:
-        """Reports that the daemon accepts requests, so that systemd starts the units ordered after it."""
+        """Reports that the process accepts requests, so that systemd starts the units ordered after it."""
         self.status(status)
         self._send("READY=1")
 
     def stopping(self) -> None:
-        """Reports that the daemon is shutting down."""
+        """Reports that the process is shutting down."""
         self._send("STOPPING=1")
 
     def status(self, text: str) -> None:
         """Sets the line that `systemctl status` shows."""
         self._send("STATUS=" + " ".join(text.split()))
 
-    async def feed_watchdog(self) -> None:
-        """
-        Sends three keep-alives per watchdog period, until cancelled.
-
-        Returns immediately if the watchdog is disabled.
-        """
-        while self.watchdog_s is not None:
-            self._send("WATCHDOG=1")
-            await asyncio.sleep(self.watchdog_s / 3)
+    def keep_alive(self) -> None:
+        """Resets the watchdog's timer."""
+        self._send("WATCHDOG=1")
 
     def _send(self, line: str) -> None:
         if self._address:

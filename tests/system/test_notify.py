@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from support.patience import PATIENCE_S
-from weaveipam.daemon.notify import Notifier
+from weaveipam.daemon.liveness import feed_watchdog
+from weaveipam.system.notify import Notifier
 
 
 @pytest.fixture(params=["path", "abstract"])
@@ -47,7 +48,7 @@ async def test_the_watchdog_is_fed_by_the_loop(
     notifier = Notifier({"NOTIFY_SOCKET": name, "WATCHDOG_USEC": "30000", **pid})
     loop = asyncio.get_running_loop()
 
-    feeding = asyncio.ensure_future(notifier.feed_watchdog())
+    feeding = asyncio.ensure_future(feed_watchdog(notifier))
     begun = loop.time()
     async with asyncio.timeout(PATIENCE_S):
         signs = [await loop.sock_recv(sock, 100) for _ in range(4)]
@@ -72,7 +73,7 @@ async def test_without_a_watchdog_there_is_nothing_to_feed(environ: dict[str, st
     """Without a valid watchdog interval for this process, the task ends at once."""
     notifier = Notifier(environ)
 
-    await asyncio.wait_for(notifier.feed_watchdog(), PATIENCE_S)
+    await asyncio.wait_for(feed_watchdog(notifier), PATIENCE_S)
 
     assert notifier.watchdog_s is None
 

@@ -555,6 +555,17 @@ def test_only_the_owner_can_use_the_sockets(agent: Agent) -> None:
     assert [0o600, 0o600, 0o700] == modes
 
 
+@pytest.mark.parametrize("name", ["api.sock", "cni.sock"])
+def test_a_daemon_without_its_socket_exits(agent: Agent, name: str) -> None:
+    """A daemon whose socket was deleted exits with a status after which systemd restarts it."""
+    agent.start()
+    agent.socket.with_name(name).unlink()
+
+    assert agent.process is not None
+    assert 1 == agent.process.wait(PATIENCE_S)
+    assert f"{name} was deleted" in agent.log()
+
+
 def test_characters_outside_the_locale_are_escaped(agent: Agent) -> None:
     """Characters that the locale cannot encode are escaped, so that every response can be printed."""
     agent.start()

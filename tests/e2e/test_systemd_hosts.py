@@ -30,6 +30,7 @@ from support.hosts_page import (
     set_up,
 )
 from support.kubernetes_page import ROOT, sections
+from support.management import until
 
 PODMAN = sections(DOCS / "podman.md")
 PODMAN_ON_THIS_MACHINE = {
@@ -96,6 +97,29 @@ def test_all_sections_are_known() -> None:
     assert INSTALL["Reset a host"][0] in INSTALL["Uninstall"][0]
     assert PODMAN.keys() == {"Run a container", "Start containers at boot"}
     assert {unit.stem for unit in (ROOT / "deploy" / "systemd").iterdir()} == CAPABILITIES.keys()
+
+
+@pytest.mark.nightly
+@pytest.mark.root
+@pytest.mark.timeout(600)
+@needs()
+def test_deleted_sockets_and_a_hung_process_heal(hosts: list[SystemdHost]) -> None:
+    """Systemd restarts the processes that have lost their sockets or that hang, and no others."""
+    a, b = hosts
+    install(hosts)
+    restarts = "systemctl show --property=NRestarts --value"
+    for host in hosts:
+        host.repeat("weaveipam routes --check")
+    a.run("rm -r /run/weaveipam")
+    b.run("systemctl kill --signal=STOP weaveipam-routes")
+
+    until(lambda: all(host.run(f"{restarts} weaveipam-routes") == "1" for host in hosts), 60)
+    assert [host.run(f"{restarts} weaveipam") for host in hosts] == ["1", "0"]
+    fed_at = "systemctl show --property=WatchdogTimestampMonotonic --value weaveipam-routes"
+    for host in hosts:
+        host.repeat("weaveipam status && weaveipam routes --check")
+        host.repeat(f"test $({fed_at}) -gt {host.run(fed_at)}")
+        assert host.run(f"{restarts} weaveipam-routes") == "1"
 
 
 @pytest.mark.slow

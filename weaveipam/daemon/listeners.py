@@ -21,7 +21,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.findings import Audit, Find, FindRestarting
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW, PollAnnouncements, Preview
-from weaveipam.daemon.http.application import SOCKETS, application, serve
+from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import AUDIT, FIND, FIND_RESTARTING
 from weaveipam.daemon.http.controller_report import routes as controller_routes
@@ -117,7 +117,7 @@ async def open_listeners(
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
     sources.attach(local)
-    local[EVENTS], local[SOCKETS] = reporter.recent, (config.socket, config.cni_socket)
+    local[EVENTS] = reporter.recent
     local.add_routes([*netbox_routes(sources.netbox), *controller_routes(metrics.controller_report)])
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
@@ -132,7 +132,7 @@ async def open_listeners(
             public=lambda: reloader.running.http_public,
         )
         sources.attach(remote)
-        remote[EVENTS], remote[SOCKETS] = local[EVENTS], local[SOCKETS]
+        remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, allow_unassigned=True)
         _warn_if_address_missing(tcp.getsockname()[0], config.http, reporter)
         public = await serve(remote, [tcp], reporter, certificate=certificate)

@@ -54,7 +54,7 @@ from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
 from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.listeners import ApiSources, open_listeners
-from weaveipam.daemon.liveness import feed_watchdog
+from weaveipam.daemon.liveness import SocketWatch, feed_watchdog
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, collect_counters
 from weaveipam.daemon.network_check import Inspector
@@ -107,7 +107,7 @@ def run(config: Config, read: ReadConfig) -> None:
         ConfigError: the daemon cannot start with this configuration. It may already have created its store
             and its identity, or set leftover state aside.
         StorageError: the disk failed, and the daemon has stopped.
-        WeaveipamError: the daemon has stopped because of a bug.
+        WeaveipamError: the daemon has stopped because of a bug, or because its socket was deleted.
     """
     # The soft limit on open files is usually only 1,024, so raise it to the hard limit.
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -122,6 +122,7 @@ def run(config: Config, read: ReadConfig) -> None:
         DaemonLock.acquire(config.data_dir, config.socket.parent) as lock,
         asyncio.Runner(loop_factory=_loop_factory(config)) as runner,
     ):
+        runner.get_loop().set_exception_handler(lambda _, context: reporter(_error_report(context)))
         runner.run(_run(config, read, lock, reporter))
 
 
@@ -139,7 +140,6 @@ def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | N
 async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter) -> None:
     """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(lambda _, context: reporter(_error_report(context)))
     stop_signal, reload_signal = _signal_event(signal.SIGTERM, signal.SIGINT), _signal_event(signal.SIGHUP)
     notifier, losses = Notifier(os.environ), LossLog(config.data_dir / STORE_NAME)
     key_file = None if config.keyring is None else KeyringFile(config.keyring)
@@ -150,7 +150,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         config, read, opened, me = _resolve_identity(opened, config, read, lock, reporter)
         keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not key_file else None
         inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
-        claims, guard = ClaimWorker(), Guard(config.data_dir)
+        claims, guard, sockets = ClaimWorker(), Guard(config.data_dir), SocketWatch(config)
         inbox, warn = Inbox(), partial(_warn_unresolved, reporter)
         transport = await Transport.open(
             config.bind, inbox.deliver, allow_unassigned=True, on_unresolved=warn
@@ -172,8 +172,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
         driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
         driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims, guard)
-        reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
-        _warn_if_unencrypted(keyring, reporter)
+        _log_start(me, advertised, keyring, reporter)
         ask = partial(ask_in_pages, driver.ask)
         metrics = Metrics(ask, partial(collect_counters, driver, transport, reporter))
         reloader = Reloader(config, read, ask, editor := KeyringEditor(key_file, driver.ask), reporter)
@@ -189,6 +188,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         stack.push_async_callback(_stop_driver, driver, driver_task)
         problems = partial(_local_problems, losses, guard, kubernetes, sources, metrics)
         background = {
+            "sockets": sockets.run(stop_signal.set),
             "reload": _reload_on_signal(reloader, reload_signal),
             "claims": claims.run(metrics.ask),
             "previous cluster": guard.run(ask),
@@ -204,6 +204,12 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         await _stop_driver(driver, driver_task)
     reporter.flush()
     _raise_driver_error(driver_task.exception(), reporter)
+    sockets.raise_if_deleted()
+
+
+def _log_start(me: Peer, advertised: AdvertisedEndpoint, keyring: KeyRing, reporter: Reporter) -> None:
+    reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
+    _warn_if_unencrypted(keyring, reporter)
 
 
 def _announce_start(notifier: Notifier) -> None:

@@ -15,7 +15,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib.resources import files
-from pathlib import Path
 from typing import Any, TypeAlias, TypeVar
 
 from aiohttp import web
@@ -101,10 +100,6 @@ QUERIES_BY_PATH: Mapping[str, Request] = {
     OPERATIONS[name].path: question for name, question in {**_QUERIES, "check": GetCheck()}.items()
 }
 """The node request that each parameterless GET route makes, by URL path."""
-
-
-SOCKETS: web.AppKey[Sequence[Path]] = web.AppKey("sockets")
-"""The application key for the daemon's Unix sockets, which must exist for it to be healthy."""
 
 
 def application(
@@ -351,16 +346,14 @@ class _Handlers:
         name = request.match_info["name"]
         return await reply(await self.ask(ChangeNetwork(name, exists=False, wait_s=wait_s)))
 
-    async def healthz(self, request: web.Request, _query: Fields) -> web.Response:
+    async def healthz(self, _request: web.Request, _query: Fields) -> web.Response:
         """
         Reports the daemon as healthy once a status request returns, which shows that the driver is not stuck.
 
         The response itself is ignored, so a daemon that is not ready, or that rejects the request, is healthy
-        too. A daemon whose socket file was deleted is not, because only a restart creates it again.
+        too.
         """
         await self.ask(GetStatus(only_pools=()))
-        if missing := [path for path in request.app.get(SOCKETS, ()) if not path.is_socket()]:
-            return await reply(Refusal(Reason.NOT_READY, f"{missing[0]} was deleted. Restart the daemon"))
         return as_json(responses.Health(status="ok"))
 
     async def readyz(self, _request: web.Request, _query: Fields) -> web.Response:

@@ -365,8 +365,7 @@ _STATE = {
     "get_health": Operation(
         "GET /healthz",
         responses.Health,
-        "Check whether the daemon is healthy (liveness). A healthy daemon is not necessarily ready. If one of"
-        " its sockets was deleted, the response has status 503.",
+        "Check whether the daemon is healthy (liveness). A healthy daemon is not necessarily ready.",
         is_public=True,
     ),
     "get_readiness": Operation(

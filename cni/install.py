@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import platform
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from cni.conflists import MAIN_PROGRAM, PROGRAM, STANDARD_PLUGINS, is_example, read_example
@@ -95,12 +96,22 @@ def install_programs(
     return [*ours, *copied]
 
 
-def restore_programs(bin_dir: Path, network: NetworkKind) -> list[str]:
-    """Calls `install_programs` if a plugin that the network needs is missing, and returns those names."""
-    ours = (PROGRAM, MAIN_PROGRAM) if network is NetworkKind.VETH else (PROGRAM,)
-    missing = [name for name in (*ours, *STANDARD_PLUGINS[network]) if not (bin_dir / name).exists()]
+def needed_programs(bin_dir: Path, network: NetworkKind) -> list[str]:
+    """Returns the names of a network's plugins, and `whereabouts` if our binary currently replaces it."""
+    names = [PROGRAM, *STANDARD_PLUGINS[network]]
+    if network is NetworkKind.VETH:
+        names.append(MAIN_PROGRAM)
+    if _is_ours(bin_dir / WHEREABOUTS):
+        names.append(WHEREABOUTS)
+    return names
+
+
+def restore_programs(bin_dir: Path, network: NetworkKind, names: Sequence[str]) -> list[str]:
+    """Calls `install_programs` if any of the `needed_programs` are missing, and returns their names."""
+    # K3s and MicroK8s install symbolic links, whose targets are not mounted in our container.
+    missing = [name for name in names if not os.path.lexists(bin_dir / name)]
     if missing:
-        install_programs(bin_dir, network)
+        install_programs(bin_dir, network, replace_whereabouts=WHEREABOUTS in missing)
     return missing
 
 

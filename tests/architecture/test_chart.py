@@ -287,6 +287,7 @@ def test_each_container_can_have_resources() -> None:
     """The schema knows the names of all containers that keep running, or run at each start."""
     names = containers(template(f"{EVERYTHING} --set=networkPolicy.enabled=true"))
     names |= containers(template(f"{MANAGEMENT},claims.metal3=true"))
+    names |= containers(template(SECONDARY_ONLY))
     schema = yaml.safe_load((CHART / "values.schema.json").read_text())
 
     assert names.keys() == schema["properties"]["resources"]["properties"].keys()

@@ -6,14 +6,27 @@ import json
 import os
 import platform
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from cni.conflists import STANDARD_PLUGINS, Example, NetworkKind
-from cni.install import config_files, install_conflist, install_programs, program_path, uninstall
+from cni.install import (
+    config_files,
+    install_conflist,
+    install_programs,
+    needed_programs,
+    program_path,
+    restore_programs,
+    uninstall,
+)
 from cni.standard_plugins import RECORD, SOURCES
+from weaveipam.cli.cni import keep_plugins_installed
+from weaveipam.cli.common import Failure
+from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
+from weaveipam.system.log import PlainLog
 
 BRIDGE = Example(Path("/run/x/cni.sock"))
 ROUTED = BRIDGE._replace(network=NetworkKind.ROUTED, mtu=1450)
@@ -221,3 +234,30 @@ def test_a_chained_plugin_does_not_freeze_the_configuration(tmp_path: Path, netw
 
     config.write_text(theirs)
     assert ([config], {}) == uninstall(tmp_path, tmp_path)
+
+
+def test_only_deleted_plugins_are_restored(tmp_path: Path, program: Path) -> None:
+    """Our binary returns under each of its names, and K3s's dangling links do not count as deleted."""
+    for name in STANDARD_PLUGINS[NetworkKind.VETH]:
+        (tmp_path / name).symlink_to(tmp_path / "not-mounted")
+    paths = install_programs(tmp_path, NetworkKind.VETH, replace_whereabouts=True)
+    names = needed_programs(tmp_path, NetworkKind.VETH)
+    assert [] == restore_programs(tmp_path, NetworkKind.VETH, names)
+
+    for path in paths:
+        path.unlink()
+        assert [path.name] == restore_programs(tmp_path, NetworkKind.VETH, names)
+        assert program.read_bytes() == path.read_bytes()
+
+
+@pytest.mark.usefixtures("program")
+def test_a_deleted_directory_needs_a_restart(tmp_path: Path) -> None:
+    """Restoring gives up if its path stays on a deleted directory, as a mount or an open descriptor does."""
+    (tmp_path / "bin").mkdir()
+    descriptor = os.open(tmp_path / "bin", os.O_RDONLY)
+    (tmp_path / "bin").rmdir()
+    log = PlainLog("json", Level.INFO, sys.stderr)
+
+    with pytest.raises(Failure, match="was deleted"):
+        keep_plugins_installed(Path(f"/proc/self/fd/{descriptor}"), "bridge", log)
+    os.close(descriptor)

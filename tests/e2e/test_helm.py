@@ -308,9 +308,9 @@ def test_an_add_on_can_change_its_features_but_not_its_mode(user: Administrator)
     assert "beside your pod network" in user.run(f"{INSTALL} {ADD_ON}")
     assert ["weaveipam", "routes"] == container_names(user)
     user.run(f"{UPGRADE} --set services.enabled=false,secondaryNetworks.enabled=true")
-    assert ["cni-install", "weaveipam", "routes"] == container_names(user)
+    assert ["cni-install", "weaveipam", "routes", "cni-restore"] == container_names(user)
     user.run(UPGRADE)
-    assert ["cni-install", "weaveipam"] == container_names(user)
+    assert ["cni-install", "weaveipam", "cni-restore"] == container_names(user)
     before = user.contents(*WORKLOADS)
 
     forgotten = f"helm upgrade weaveipam {CHART} -n kube-system --set image.tag=next"

@@ -8,16 +8,29 @@ this module, to install the conflist and to check that the runtime uses it.
 from __future__ import annotations
 
 import os
+import signal
+import sys
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn
 
 import click
 
 from weaveipam.cli.common import Failure, common, failing_on, socket_flag
+from weaveipam.cli.flags import log_format_of
 from weaveipam.config.options import CNI_SOCKET_NAME, CNI_VERSIONS, DEFAULT_SOCKET
-from weaveipam.errors import WeaveipamError
+from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.errors import ConfigError, WeaveipamError
+from weaveipam.system.log import PlainLog
+
+if TYPE_CHECKING:
+    from cni.install import Example
+
+PLUGINS_S = 10.0
+"""Seconds between two checks for missing CNI plugins."""
 
 _directory = partial(click.option, metavar="DIR", type=click.Path(path_type=Path), show_default=True)
 _bin_dir = _directory(
@@ -73,6 +86,7 @@ def cni() -> None:
     "--replace-whereabouts", is_flag=True, help="Also install the plugin in place of the whereabouts binary."
 )
 @click.option("--force", is_flag=True, help="Overwrite the conflist even if it was edited manually.")
+@click.option("--watch", is_flag=True, help="Keep running, and reinstall the binaries if they are deleted.")
 def install(  # noqa: PLR0913 - one for each option
     *,
     bin_dir: Path,
@@ -84,6 +98,7 @@ def install(  # noqa: PLR0913 - one for each option
     no_conflist: bool,
     replace_whereabouts: bool,
     force: bool,
+    watch: bool,
 ) -> None:
     """
     Install the CNI plugin and an example network configuration (conflist).
@@ -113,8 +128,20 @@ def install(  # noqa: PLR0913 - one for each option
     with _explain_errors(bin_dir, "--bin-dir"):
         for path in files.install_programs(bin_dir, example.network, replace_whereabouts=replace_whereabouts):
             print(path)
-    if no_conflist:
-        return
+    if not no_conflist:
+        _install_conflist(conf_dir, example, force=force)
+    if watch:
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # process 1 has no default handler
+        sys.stdout.flush()
+        keep_plugins_installed(
+            bin_dir, example.network.value, PlainLog(log_format_of(None), Level.INFO, sys.stderr)
+        )
+
+
+def _install_conflist(conf_dir: Path, example: Example, *, force: bool) -> None:
+    """Writes the conflist, and prints the outcome."""
+    from cni import install as files  # noqa: PLC0415 - keeps --help fast
+
     with _explain_errors(conf_dir, "--conf-dir"):
         placed = files.install_conflist(conf_dir, example, force=force)
     config = files.conflist_path(conf_dir)
@@ -192,11 +219,29 @@ def install_routed_conflist(
     return install_conflist(conf_dir, Example(socket, (), NetworkKind(network), mtu, with_1_1))
 
 
-def restore_plugins_in(bin_dir: Path, network: str) -> list[str]:
-    """Reinstalls a network's missing plugins, and returns their names. Raises `OSError` or `ConfigError`."""
-    from cni.install import NetworkKind, restore_programs  # noqa: PLC0415 - keeps --help fast
+def keep_plugins_installed(bin_dir: Path, network: str, log: PlainLog) -> NoReturn:
+    """
+    Reinstalls a network's plugins whenever one is missing.
 
-    return restore_programs(bin_dir, NetworkKind(network))
+    Raises:
+        Failure: `bin_dir` is a mount of a deleted directory, which only a restart of the container replaces.
+    """
+    from cni import install as files  # noqa: PLC0415 - keeps --help fast
+
+    kind = files.NetworkKind(network)
+    names: list[str] = []
+    while True:
+        try:
+            names = names or files.needed_programs(bin_dir, kind)
+            if missing := files.restore_programs(bin_dir, kind, names):
+                log(Report.info("cni-plugins-restored", plugins=", ".join(missing)))
+            log.update("plugins", None)
+        except (OSError, ConfigError) as error:
+            if isinstance(error, FileNotFoundError) and not any(bin_dir.glob("*")):
+                raise Failure(f"{bin_dir} was deleted. Restart the container to mount it again") from None
+            why = f"cannot reinstall a missing CNI plugin: {error}. Delete this node's weaveipam pod"
+            log.update("plugins", Report.error("cni-not-installed", why=why))
+        time.sleep(PLUGINS_S)
 
 
 def explain_unused_conflist(conf_dir: Path) -> str | None:

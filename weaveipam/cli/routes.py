@@ -11,7 +11,6 @@ import os
 import signal
 import sys
 import threading
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -22,18 +21,14 @@ from weaveipam.cli.cni import (
     conf_dir_option,
     explain_unused_conflist,
     install_routed_conflist,
+    keep_plugins_installed,
     offers_1_1,
-    restore_plugins_in,
 )
 from weaveipam.cli.common import Failure, common, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.errors import ConfigError
 from weaveipam.system.log import PlainLog
-
-PLUGINS_S = 10.0
-"""Seconds between two checks for missing CNI plugins."""
 
 ConflistInstaller = Callable[[int], Path | None]
 """
@@ -124,7 +119,7 @@ def routes(  # noqa: PLR0913 - one for each option
         installer = partial(
             install_routed_conflist, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1
         )
-        restore = partial(_restore_plugins, restore_plugins, cni_network) if restore_plugins else None
+        restore = partial(keep_plugins_installed, restore_plugins, cni_network) if restore_plugins else None
         _run_routes(loaded, conf_dir, installer, migration_labels, restore)
     else:
         _run_routes(loaded, conf_dir, None)
@@ -168,7 +163,7 @@ def _run_routes(
 
     If `installer` is not None, it is called once the node is ready for pods. `labels` is the file from
     `--migration-labels`, which delays that call until the node is labelled for migration. `restore` runs in a
-    thread of its own.
+    thread of its own, and the process exits if it raises an exception.
     """
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - must be imported first
 
@@ -201,19 +196,6 @@ def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:
     """Returns a warning if weaveipam provides the pod network, but the runtime uses another configuration."""
     why = explain_unused_conflist(conf_dir) if config.pod_network else None
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
-
-
-def _restore_plugins(bin_dir: Path, network: str, log: PlainLog) -> None:
-    """Reinstalls missing CNI plugins until the process exits."""
-    while True:
-        try:
-            if missing := restore_plugins_in(bin_dir, network):
-                log(Report.info("cni-plugins-restored", plugins=", ".join(missing)))
-            log.update("plugins", None)
-        except (OSError, ConfigError) as error:
-            why = f"cannot reinstall a missing CNI plugin: {error}. Delete this node's weaveipam pod"
-            log.update("plugins", Report.error("cni-not-installed", why=why))
-        time.sleep(PLUGINS_S)
 
 
 def _install(installer: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:

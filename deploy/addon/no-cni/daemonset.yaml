@@ -13,6 +13,7 @@ spec:
           volumeMounts:
             - {name: cni-results, mountPath: /var/lib/cni/results, $patch: delete}
             - {name: netns, mountPath: /run/netns, $patch: delete}
+        - {name: cni-restore, $patch: delete}
       volumes:
         - {name: cni-bin, $patch: delete}
         - {name: cni-results, $patch: delete}

@@ -28,6 +28,30 @@ spec:
             - {name: cni-bin, mountPath: /opt/cni/bin, $patch: delete}
             - {name: cni-conf, mountPath: /etc/cni/net.d, $patch: delete}
             - {name: net-settings, mountPath: /host/proc/sys/net, $patch: delete}
+        # Reinstalls a deleted plugin. It is a separate container, so that no process that listens on the
+        # network can write the host's binaries.
+        - name: cni-restore
+          image: weaveipam:0.6.0
+          args: [cni, install, --no-conflist, --watch]
+          resources:
+            requests:
+              cpu: 5m
+              memory: 32Mi
+            limits:
+              memory: 128Mi
+          terminationMessagePolicy: FallbackToLogsOnError
+          # The same as for cni-install.
+          securityContext:
+            runAsUser: 0
+            runAsGroup: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [DAC_OVERRIDE]
+          volumeMounts:
+            - name: cni-bin
+              mountPath: /opt/cni/bin
       volumes:
         - {name: cni-conf, $patch: delete}
         - {name: net-settings, $patch: delete}

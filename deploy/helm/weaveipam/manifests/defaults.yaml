@@ -158,8 +158,8 @@ monitoring:
   # Labels for those three resources, such as {release: prometheus}.
   labels: {}
 
-# Overrides resource requests and limits by container name: weaveipam, routes, cni-install, controller,
-# daemon (the sidecar of a controller-only install), netbox, grpc and kube-router. For example:
+# Overrides resource requests and limits by container name: weaveipam, routes, cni-install, cni-restore,
+# controller, daemon (the sidecar of a controller-only install), netbox, grpc and kube-router. For example:
 #   weaveipam: {requests: {cpu: 100m, memory: 256Mi}, limits: {memory: 512Mi}}
 resources: {}
 

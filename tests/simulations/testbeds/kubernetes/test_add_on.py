@@ -206,6 +206,8 @@ def test_each_feature_works_alone(user: User) -> None:
     until(lambda: not any(leftovers.search(shell(node, "ip address; iptables-save")) for node in nodes))
     user.run(f"{UPGRADE}; {rollout}")
 
+    shell(nodes[0], "rm /opt/cni/bin/weaveipam")
+    until(lambda: "weaveipam" in shell(nodes[0], "ls /opt/cni/bin"))
     workload.apply(user.cluster, [NAD])
     user.repeat(f"kubectl get weavepools | grep {FIRST}")
     _, second = (attach(user, node) for node in nodes)

@@ -17,8 +17,8 @@ REPLACEMENT_S = 60.0
 """Seconds for which a member may be unavailable while its pod is replaced, as in a rollout."""
 
 _IMAGE_ERRORS = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
-_SIDECAR = "routes"
-"""The sidecar container whose state is ignored, because the daemon works without it."""
+_SIDECARS = ("routes", "cni-restore")
+"""The sidecar containers whose state is ignored, because the daemon works without them."""
 
 
 class Phase(Enum):
@@ -62,7 +62,7 @@ async def read_pods(client: Client, application: str, node: str = "") -> list[Po
 def state_of(pod: Object) -> PodState:
     """Classifies a pod by the status of its containers and by its age."""
     name, status = pod["metadata"]["name"], pod.get("status") or {}
-    main = [entry for entry in status.get("containerStatuses") or () if entry["name"] != _SIDECAR]
+    main = [entry for entry in status.get("containerStatuses") or () if entry["name"] not in _SIDECARS]
     for container in (*(status.get("initContainerStatuses") or ()), *main):
         reason = _state(container, "waiting").get("reason")
         if reason in _IMAGE_ERRORS:

@@ -6,7 +6,15 @@ from ipaddress import ip_address
 
 import pytest
 
-from weaveipam.routing.check.allow_rules import NODES, Drop, for_gossip
+from weaveipam.routing.check.allow_rules import (
+    CLIENTS,
+    NODES,
+    Drop,
+    for_nodes,
+    for_pods,
+    for_service_port,
+    for_services,
+)
 from weaveipam.routing.check.verdicts import Packet
 
 
@@ -14,19 +22,14 @@ from weaveipam.routing.check.verdicts import Packet
     "drop",
     [Drop("iptables", "x"), Drop("iptables", "x", "ufw"), Drop("ip a", "x"), Drop("ip a", "x", "firewalld")],
 )
-@pytest.mark.parametrize(
-    ("addresses", "network"),
-    [
-        ("10.0.0.1 10.0.0.2 fd00::1", "10.0.0.0/24"),
-        ("10.0.0.1 10.0.3.1", "10.0.0.0/22"),
-        ("fd00::1 fd00::2", "fd00::/64"),
-        ("10.0.0.1 192.168.0.1", NODES),
-        ("11.0.0.1 11.0.0.2", NODES),
-    ],
-)
-def test_the_port_of_daemons_stays_closed_to_the_internet(drop: Drop, addresses: str, network: str) -> None:
-    """Each rule names a private network, or leaves the choice to the operator."""
-    nodes = [*map(ip_address, addresses.split())]
-    commands = for_gossip(drop, Packet("input", nodes[0], nodes[1], "udp", 6783), nodes)
-
-    assert commands.count(network) == commands.count("6783") > 0
+def test_no_rule_admits_strangers(drop: Drop) -> None:
+    """Each rule is limited to pods, or to a network that the operator chooses."""
+    packet = Packet("input", ip_address("10.0.0.1"), ip_address("10.0.0.2"), "udp", 6783)
+    for peers, command in (
+        (NODES, for_nodes(drop, packet, "udp", "tcp")),
+        (NODES, for_nodes(drop, packet._replace(hook="output"), "udp")),
+        (NODES, for_pods(drop, 4, [(NODES, "10.32.0.0/16")])),
+        (CLIENTS, for_services(drop, packet.destination)),
+        (CLIENTS, for_service_port(drop, packet)),
+    ):
+        assert command.count(peers) == sum(map(command.lower().count, ("accept", "allow"))) > 0

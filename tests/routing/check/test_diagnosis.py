@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.routing.check.allow_rules import Drop
+from weaveipam.routing.check.allow_rules import NODES, Drop
 from weaveipam.routing.check.diagnosis import Facts, PathToAddress, RouteLookup, diagnose, packets
 from weaveipam.routing.check.verdicts import Device
 
@@ -85,12 +85,12 @@ def test_each_cause_has_one_finding_with_its_command(changes: dict[str, Any], ki
 @pytest.mark.parametrize(
     ("hook", "drop", "command"),
     [
-        ("forward", Drop("inet firewalld", "x", "firewalld"), "--zone=trusted --add-source=10.32.0.0/16"),
+        ("forward", Drop("inet firewalld", "x", "firewalld"), "destination address=10.32.0.0/16"),
         ("forward", Drop("iptables", "x", "ufw"), "ufw route allow from 10.32.0.0/16"),
-        ("forward", Drop("iptables-legacy", "x"), "iptables-legacy -I FORWARD -s 10.32.0.0/16 -j ACCEPT"),
-        ("input", Drop("inet firewalld", "x", "firewalld"), "--add-port=6785/udp"),
-        ("input", Drop("inet filter", "x"), "nft insert rule inet filter x udp dport 6785 accept"),
-        ("output", Drop("iptables", "x"), "iptables -I OUTPUT -p udp --dport 6785 -j ACCEPT"),
+        ("forward", Drop("iptables-legacy", "x"), "iptables-legacy -I FORWARD -s 10.32.0.0/16 -d 10.32."),
+        ("input", Drop("inet firewalld", "x", "firewalld"), "port=6785 protocol=udp"),
+        ("input", Drop("inet filter", "x"), f"inet filter x ip saddr {NODES} udp dport 6785 accept"),
+        ("output", Drop("iptables", "x"), f"iptables -I OUTPUT -d {NODES} -p udp --dport 6785 -j ACCEPT"),
     ],
 )
 def test_the_command_fits_the_firewall(hook: str, drop: Drop, command: str) -> None:

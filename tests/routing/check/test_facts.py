@@ -15,6 +15,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.chains import Port
+from weaveipam.routing.check.allow_rules import CLIENTS
 from weaveipam.routing.check.diagnosis import diagnose, packets
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.nftables import Nftables
@@ -55,7 +56,11 @@ IPVS = "ip link add kube-ipvs0 type bridge; ip address add 172.30.0.200/32 dev k
 ANNOUNCE = f"ip address add 172.30.0.200/32 metric {SERVICE_METRIC} valid_lft 600 preferred_lft 0 dev"
 STRICT_IPVS = f"{IPVS}; {ANNOUNCE} eth0; sysctl -qw net.ipv4.conf.all.arp_ignore=1"
 NO_INPUT = "iptables -A INPUT -p tcp -j DROP"
-OPEN_INPUT = "iptables -I INPUT -d 172.30.0.200 -p tcp --dport 80 -j ACCEPT"
+OFFICE = "198.51.100.64/26"
+OPEN_FORWARD = f"iptables -A FORWARD -m conntrack --ctorigsrc {CLIENTS} --ctorigdst 172.30.0.200 -j ACCEPT"
+NFT_INSERT = "nft insert rule ip host pass"
+NFT_OPEN = f"{NFT_INSERT} ct original ip saddr {CLIENTS} ct original ip daddr 172.30.0.200 accept"
+OPEN_INPUT = f"iptables -I INPUT -s {CLIENTS} -d 172.30.0.200 -p tcp --dport 80 -j ACCEPT"
 WEB = Choice(
     ip_address("172.30.0.200"),
     "a/web",
@@ -66,10 +71,10 @@ WEB = Choice(
 )
 FAR = WEB._replace(address=ip_address("172.30.0.201"), is_remote=True)
 POD_SOURCES = "iptables -P FORWARD DROP; iptables -A FORWARD -s 10.32.0.0/16 -j ACCEPT"
-NODE_SOURCES = "iptables -A FORWARD -s 172.30.0.0/28 -j ACCEPT"
+NODE_SOURCES = "iptables -A FORWARD -s 172.30.0.2 -j ACCEPT"
 NFT_POD_SOURCES = (
     "nft 'table ip host { chain pass { type filter hook forward priority 0; policy drop; "
-    "ip saddr { 10.32.0.0/16, 172.30.0.0/28 } accept; }; }'"
+    "ip saddr { 10.32.0.0/16, 172.30.0.2 } accept; }; }'"
 )
 CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOUNCE} eth0; {NFT_POD_SOURCES}"
 
@@ -96,11 +101,20 @@ CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOU
         ("ip6tables -P FORWARD DROP", "firewall-drops-pods: ip6tables -A FORWARD"),
         ("iptables -A OUTPUT -p udp -j REJECT", "firewall-drops-tunnel: iptables -I OUTPUT"),
         (NFT_POD_SOURCES, ""),
-        (NFT_CLOSED, "firewall-drops-services: nft insert rule ip host pass ct status dnat accept"),
+        (NFT_CLOSED, f"firewall-drops-services: {NFT_OPEN}"),
+        (f"{NFT_CLOSED}; {NFT_OPEN}", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip saddr {OFFICE} ct status dnat accept", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip saddr 198.51.100.0/24 accept", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip saddr 198.51.100.7-198.51.100.9 accept", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip saddr {{ 10.32.0.0/16, {OFFICE} }} accept", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip protocol . ip saddr {{ tcp . {OFFICE} }} accept", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip saddr {OFFICE} drop", "firewall-drops-services: nft"),
         (f"{NFT_CLOSED}; nft insert rule ip host pass ct status dnat accept", ""),
         (f"{NFT_CLOSED}; nft insert rule ip host pass tcp dport 443 accept", ""),
         (f"{NFT_CLOSED}; nft insert rule ip host pass ip saddr 172.30.0.0/24 accept", ""),
-        (CLOSED, "firewall-drops-services: iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT"),
+        (CLOSED, f"firewall-drops-services: {OPEN_FORWARD}"),
+        (f"{CLOSED}; {OPEN_FORWARD}", ""),
+        (f"{CLOSED}; iptables -A FORWARD -s {OFFICE} -j ACCEPT", ""),
         (f"{CLOSED}; iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT", ""),
         (f"{CLOSED}; iptables -A FORWARD -p tcp --dport 443 -j ACCEPT", ""),
     ],
@@ -111,7 +125,7 @@ def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> No
         pytest.skip("not installed: iptables or nft")
 
     def findings() -> list[tuple[str, str]]:
-        subprocess.run(["sh", "-ec", HEALTHY + change], check=True)
+        subprocess.run(["sh", "-ec", HEALTHY + change.replace(CLIENTS, OFFICE)], check=True)
         facts = read_facts(
             RoutesConfig(), VIEW, VIEW.pools[0].prefixes, 1450, {WEB.address: WEB, FAR.address: FAR}
         )

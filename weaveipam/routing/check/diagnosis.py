@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from weaveipam.config.cluster_facts import NO_STRICT_ARP, how_to_configure_proxy
@@ -19,12 +19,12 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import POD_DEVICES, Port
 from weaveipam.routing.check.allow_rules import (
     NODES,
+    PODS,
     Drop,
-    for_gossip,
+    for_nodes,
     for_pods,
     for_service_port,
     for_services,
-    for_tunnel,
 )
 from weaveipam.routing.check.verdicts import Device, Packet
 from weaveipam.routing.model import Address, Prefix
@@ -234,9 +234,12 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
     largest = sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]
     if facts.ipvs_ports:
         return
+    insiders = _insiders(facts) if facts.announced else None
     for address, device in facts.announced.items():
         yield [
-            Packet("forward", client, prefix[-1], "tcp", _POD_PORT, device, _POD, is_dnat=True)
+            Packet(
+                "forward", client, prefix[-1], "tcp", _POD_PORT, device, _POD, is_dnat=True, insiders=insiders
+            )
             for client in (address, FAR_CLIENTS[address.version])
             for prefix in largest
             if prefix.version == address.version
@@ -245,11 +248,19 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
     """Yields groups like `_client_packets`, but for IPVS, which takes packets after the input hook."""
+    insiders = _insiders(facts) if facts.ipvs_ports else None
     for address, port, device in facts.ipvs_ports:
         for protocol in _PROTOCOLS:
             if protocol == port.protocol:
                 clients = address, FAR_CLIENTS[address.version]
-                yield [Packet("input", client, address, protocol, port.number, device) for client in clients]
+                yield [
+                    Packet("input", client, address, protocol, port.number, device, insiders=insiders)
+                    for client in clients
+                ]
+
+
+def _insiders(facts: Facts) -> frozenset[Prefix]:
+    return frozenset((*facts.prefixes, *map(ip_network, facts.nodes)))
 
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:
@@ -300,10 +311,11 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
         path.to_address.device.name for path in facts.paths if path.node and path.to_address.device.name
     }
     if facts.uses_borrowed_addresses and len(devices) > 1 and facts.strict:
+        settings = (f"net.ipv4.conf.{name.replace('.', '/')}.rp_filter=2" for name in sorted(facts.strict))
         why = (
             "pods here have addresses that other nodes own, so their packets take asymmetric paths, and the "
             f"strict reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, "
-            "run: sysctl -w net.ipv4.conf.all.rp_filter=2"
+            f"run: sysctl -w {' '.join(settings)}"
         )
         yield Report.warning("reverse-path-strict", why=why)
 
@@ -315,12 +327,14 @@ def _check_routed_clients(facts: Facts) -> Iterator[Report]:
         return
     for device, value in sorted(facts.rp_filter_remedies.items()):
         settings = f"net.ipv4.conf.{device.replace('.', '/')}.rp_filter={value}"
+        caution = ""
         if not value:
+            caution = ", after you have set rp_filter on each other device that relies on conf.all"
             settings += " net.ipv4.conf.all.rp_filter=0"
         why = (
             f"Services have addresses on {device}, but the default route uses another device. So the strict "
             "reverse path filter drops the packets of clients behind a router. Loosen it on all nodes with "
-            f"that network, also in /etc/sysctl.d: sysctl -w {settings}"
+            f"that network, also in /etc/sysctl.d{caution}: sysctl -w {settings}"
         )
         yield Report.warning("reverse-path-strict", why=why)
 
@@ -421,15 +435,20 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
     dropped = [(prefix, pair) for prefix, pair in _pod_packets(facts) if facts.drops.keys() >= set(pair)]
     for prefix, pair in dropped:
         drop = facts.drops[pair[0]]
-        command = for_pods(drop, prefix, str(prefix))
-        why = f"{drop.place} drops packets between pods in {prefix}. Let them pass: {command}"
+        is_alone = sum(other.version == prefix.version for other in facts.prefixes) == 1
+        pods = str(prefix) if is_alone else PODS
+        command = for_pods(drop, prefix.version, [(pods, pods), (NODES, pods), (pods, NODES)])
+        why = (
+            f"{drop.place} drops packets between pods in {prefix}. Add rules of your own for what pods need "
+            f"on this host and outside the cluster, and let the cluster's packets pass: {command}"
+        )
         yield Report.warning("firewall-drops-pods", why=why)
     if dropped:
         return
     for prefix, pair in _node_packets(facts):
         if facts.drops.keys() >= set(pair):
             drop = facts.drops[pair[0]]
-            command = for_pods(drop, prefix, NODES)
+            command = for_pods(drop, prefix.version, [(NODES, str(prefix)), (str(prefix), NODES)])
             why = (
                 f"{drop.place} drops packets from other nodes to pods in {prefix}, such as those from the "
                 f"API server to webhooks. Let them pass: {command}"
@@ -440,10 +459,10 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
 def _check_service_firewall(facts: Facts) -> Iterator[Report]:
     for group in _client_packets(facts):
         if group and facts.drops.keys() >= set(group):
-            drop = facts.drops[group[0]]
+            drop, address = facts.drops[group[0]], group[0].source
             why = (
                 f"{drop.place} drops packets from outside clients to the Services that this node announces. "
-                f"Let them pass: {for_services(drop)}"
+                f"Admit your clients, to this address or its pool: {for_services(drop, address)}"
             )
             yield Report.warning("firewall-drops-services", why=why)
 
@@ -456,7 +475,7 @@ def _check_ipvs_firewall(facts: Facts) -> Iterator[Report]:
         why = (
             f"{drop.place} drops packets to port {packet.port}/{packet.protocol} of the Service address "
             f"{packet.destination}, because in kube-proxy's IPVS mode they count as input to the host. "
-            f"Let them pass on all nodes, for this address or its pool: {for_service_port(drop, packet)}"
+            f"Admit your clients on all nodes, to this address or its pool: {for_service_port(drop, packet)}"
         )
         yield Report.warning("firewall-drops-services", why=why)
 
@@ -464,7 +483,7 @@ def _check_ipvs_firewall(facts: Facts) -> Iterator[Report]:
 def _check_tunnel_firewall(facts: Facts) -> Iterator[Report]:
     for packet in _tunnel_packets(facts):
         if (drop := facts.drops.get(packet)) is not None:
-            side, command = "from" if packet.hook == "input" else "to", for_tunnel(drop, packet)
+            side, command = "from" if packet.hook == "input" else "to", for_nodes(drop, packet, "udp")
             why = f"{drop.place} drops the tunnel's packets {side} other nodes. Open its port: {command}"
             yield Report.warning("firewall-drops-tunnel", why=why)
 
@@ -478,6 +497,6 @@ def _check_gossip_firewall(facts: Facts) -> Iterator[Report]:
             why = (
                 f"{drop.place} drops packets {side} other daemons at port {packet.port}, so running nodes "
                 "can appear dead. Do not remove them. Open the port: "
-                f"{for_gossip(drop, packet, facts.nodes)}"
+                f"{for_nodes(drop, packet, 'udp', 'tcp')}"
             )
             yield Report.warning("firewall-drops-gossip", why=why)

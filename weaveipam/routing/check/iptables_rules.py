@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator, Sequence
 from functools import partial
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 
-from weaveipam.routing.check.verdicts import Action, Packet, Step, dropping_chain
+from weaveipam.routing.check.verdicts import Action, Packet, Step, admits_other_clients, dropping_chain
 
 _ACTIONS: dict[str, Action] = {"ACCEPT": "accept", "DROP": "drop", "REJECT": "drop", "RETURN": "return"}
 _WITHOUT_VERDICT = frozenset({"", "LOG", "NFLOG", "MARK", "CONNMARK", "TCPMSS", "AUDIT", "SET"})
 _MODULES = frozenset({"tcp", "udp", "multiport", "comment", "conntrack", "state", "addrtype", "mark"})
 """The match extensions whose result depends only on their options."""
+_SOURCE = re.compile(r"(?:! )?-s ([\da-f.:]+)")
 _KUBE_PROXY_MARK = "0x4000/0x4000"
 """kube-proxy's masquerade mark, which only packets to Services have."""
 
@@ -37,6 +39,12 @@ class FilterTable:
 
     def dropping_chain(self, packet: Packet) -> str | None:
         """Returns the name of the chain that drops or rejects a packet, or None if the packet may pass."""
+        chain = self._trace(packet)
+        matches = (_SOURCE.match(rule) for rules in self._rules.values() for rule in rules)
+        named = (ip_address(match[1]) for match in matches if match)
+        return None if chain is None or admits_other_clients(packet, named, self._trace) else chain
+
+    def _trace(self, packet: Packet) -> str | None:
         base = packet.hook.upper()
         return dropping_chain(
             partial(self._steps, packet), base, policy_drops=self._policies.get(base) == "DROP"

@@ -7,12 +7,22 @@ kube-proxy's ruleset does not matter.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from functools import partial
+from ipaddress import ip_address
 from typing import NamedTuple
 
-from weaveipam.routing.check.nftables_rules import FAMILIES, Expression, number, steps, text
-from weaveipam.routing.check.verdicts import Hook, Packet, dropping_chain
+from weaveipam.routing.check.nftables_rules import (
+    FAMILIES,
+    Expression,
+    data,
+    loads_source,
+    number,
+    steps,
+    text,
+)
+from weaveipam.routing.check.verdicts import Hook, Packet, admits_other_clients, dropping_chain
+from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import attributes
 from weaveipam.routing.nft_netlink import (
     DUMP,
@@ -69,12 +79,11 @@ class Nftables:
                 # Chain attributes: 3 is the name, and 5 is the policy, where 0 means drop.
                 chain = table.request(GET_CHAIN, {3: base})[0]
                 hook, policy_drops = _hook(chain), not number(chain.get(5, b"\1"))
+                trace = partial(table.trace, base, policy_drops=policy_drops)
                 for packet in packets:
                     if packet.hook == hook and name.family in {INET, FAMILIES[packet.source.version]}:
-                        culprit = dropping_chain(
-                            partial(steps, table, packet), base, policy_drops=policy_drops
-                        )
-                        if culprit is not None:
+                        culprit, named = trace(packet), table.named_sources(packet.source)
+                        if culprit is not None and not admits_other_clients(packet, named, trace):
                             result.setdefault(packet, (f"{_FAMILY_NAMES[name.family]} {name.table}", culprit))
         return result
 
@@ -154,6 +163,33 @@ class _Table:
                 for rule in self.request(GET_RULE, {2: chain}, DUMP)
             ]
         return self._rules[chain]
+
+    def trace(self, base: str, packet: Packet, *, policy_drops: bool) -> str | None:
+        return dropping_chain(partial(steps, self, packet), base, policy_drops=policy_drops)
+
+    def named_sources(self, like: Address) -> Iterator[Address]:
+        """Yields the start of each source range in the chains read so far, and possibly other addresses."""
+        size = len(like.packed)
+        for rule in [rule for rules in self._rules.values() for rule in rules]:
+            for index, expression in enumerate(rule):
+                if loads_source(expression, like.version):
+                    for value in self._compared_values(rule[index:]):
+                        # A prefix of whole bytes is shorter than an address, and a concatenation is longer.
+                        for start in range(0, max(len(value) - size, 0) + 1, 4):
+                            yield ip_address(value[start : start + size].ljust(size, b"\0"))
+
+    def _compared_values(self, expressions: Sequence[Expression]) -> Iterator[bytes]:
+        """Yields the constant, the lower bound or the set's keys of the first comparison."""
+        for name, values in expressions:
+            if name in {"cmp", "range"}:
+                yield data(values[3])
+                return
+            if name == "lookup":
+                with Connection() as connection:  # the caller may abandon the dump of a large set
+                    body = {1: self._id.table, 2: text(values[1])}
+                    for _, page in connection.request(GET_ELEMENT, self._id.family, body, DUMP):
+                        yield from (data(element[1]) for element in items(page.get(3, b"")) if 1 in element)
+                return
 
     def key_bytes(self, name: str) -> int:
         if name not in self._key_bytes:

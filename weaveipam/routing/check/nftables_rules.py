@@ -21,6 +21,8 @@ Bytes: TypeAlias = Sequence[int | None]
 
 FAMILIES: Mapping[int, int] = {4: 2, 6: 10}
 """The `NFPROTO_*` constant for each IP version."""
+_SOURCE_OFFSET: Mapping[int, int] = {4: 12, 6: 8}
+"""The offset of the source address in the IP header, by IP version."""
 _ACTIONS: Mapping[int, Action] = {0: "drop", 1: "accept", -3: "jump", -4: "goto", -5: "return"}
 _COMPARISONS = (operator.eq, operator.ne, operator.lt, operator.le, operator.gt, operator.ge)
 _PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}
@@ -85,6 +87,13 @@ def text(value: bytes) -> str:
 def data(value: bytes) -> bytes:
     """Returns the constant in a data attribute."""
     return attributes(value, 0)[1]
+
+
+def loads_source(expression: Expression, version: int) -> bool:
+    """Returns whether an expression loads the source address of an IP version."""
+    # Attribute 2 selects the header, where 1 is IP, and attribute 3 is the offset.
+    name, values = expression
+    return name == "payload" and (number(values[2]), number(values[3])) == (1, _SOURCE_OFFSET[version])
 
 
 class _Evaluation:

@@ -9,15 +9,18 @@ never a guess. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import Literal, NamedTuple, TypeAlias
 
-from weaveipam.routing.model import Address
+from weaveipam.routing.model import Address, Prefix
 
 Hook: TypeAlias = Literal["input", "forward", "output"]
 Action: TypeAlias = Literal["accept", "drop", "return", "jump", "goto"]
 
 _DEPTH_MAX = 32
 """A limit on nested jumps. The kernel forbids loops, but chains can change while they are being read."""
+_NAMED_MAX = 64
+"""The most source addresses of a firewall that are traced. One with more is assumed to admit some."""
 
 
 class Device(NamedTuple):
@@ -42,6 +45,8 @@ class Packet(NamedTuple):
     source_port: int = 49731
     is_dnat: bool = False
     """Whether kube-proxy has rewritten the destination. The packet's `port` and mark are then unknown."""
+    insiders: frozenset[Prefix] | None = None
+    """If set, the packet stands for those of all clients outside these networks of pods and nodes."""
 
 
 class Step(NamedTuple):
@@ -71,6 +76,24 @@ def dropping_chain(steps: Steps, base: str, *, policy_drops: bool) -> str | None
     if result.may_pass or (result.may_return and not policy_drops):
         return None
     return base if result.may_return else result.dropped_in
+
+
+def admits_other_clients(
+    packet: Packet, named: Iterable[Address], trace: Callable[[Packet], str | None]
+) -> bool:
+    """
+    Returns whether a firewall that drops an outside client's packet may admit that of another client.
+
+    `named` has an address of each source range in the rules, and `trace` returns the dropping chain.
+    """
+    if packet.insiders is None:
+        return False
+    sources = list(islice(named, _NAMED_MAX))
+    return len(sources) == _NAMED_MAX or any(
+        trace(packet._replace(source=source)) is None
+        for source in set(sources)
+        if not (source.is_loopback or source.is_link_local or any(source in it for it in packet.insiders))
+    )
 
 
 def _trace_chain(steps: Steps, chain: str, cache: dict[str, _ChainResult], depth: int) -> _ChainResult:

@@ -33,6 +33,7 @@ from support.situations.base import (
     sysctl,
 )
 from support.situations.checks import NETWORK, NO_VPN, VPN, Change, iptables, nftables, on_the_way, restarted
+from weaveipam.routing.check.allow_rules import NODES
 
 Outage: TypeAlias = Callable[[Any], AbstractContextManager[None]]
 """Shows on entry that something fails, and on exit that it works."""
@@ -63,7 +64,7 @@ def cured(outage: Outage, host: str, kind: str) -> Callable[[Nodes], None]:
     def works(cluster: Nodes) -> None:
         with outage(cluster):
             for detail in details(cluster, host, kind):
-                run(cluster, host, *detail.rpartition(": ")[2].split("; "))
+                run(cluster, host, *detail.rpartition(": ")[2].replace(NODES, "172.30.0.0/23").split("; "))
 
     return works
 

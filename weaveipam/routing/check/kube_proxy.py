@@ -23,7 +23,7 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.check.nftables import chain_rules, mapped_chains
-from weaveipam.routing.check.nftables_rules import Expression, data, number, text
+from weaveipam.routing.check.nftables_rules import Expression, data, loads_source, number, text
 from weaveipam.routing.iptables import Iptables, IptablesError, in_use
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink
@@ -37,12 +37,10 @@ Detector: TypeAlias = Prefix | str
 _MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
 _SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
 TABLE = "kube-proxy"
-_NOT_EQUAL, _NETWORK_HEADER = 1, 1
-"""`NFT_CMP_NEQ` and `NFT_PAYLOAD_NETWORK_HEADER`."""
+_NOT_EQUAL = 1
+"""`NFT_CMP_NEQ`."""
 _INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
 """`NFT_META_IIF` and `NFT_META_IIFNAME`."""
-_SOURCE_OFFSET = {4: 12, 6: 8}
-"""The offset of the source address in the IP header, by IP version."""
 _ADDRESS_BYTES = {4: 4, 6: 16}
 
 
@@ -79,7 +77,7 @@ def flushed_findings(versions: Iterable[int]) -> Iterator[Report]:
     kube-proxy notices only that its chains were deleted, so it does not restore the rules of an emptied chain
     until its next full synchronization.
     """
-    if any(map(_is_flushed, versions)) and is_running():
+    if any(lacks_rules(version) and _has_chain(version) for version in versions) and is_running():
         why = (
             "kube-proxy's rules are missing from the nat table, as after iptables -t nat -F, so neither pods "
             "nor outside clients reach Services through this node. kube-proxy can take an hour to notice. "
@@ -89,16 +87,10 @@ def flushed_findings(versions: Iterable[int]) -> Iterator[Report]:
         yield Report.warning("kube-proxy-rules-flushed", why=why)
 
 
-def _is_flushed(version: int) -> bool:
-    """Returns whether the chain KUBE-SERVICES exists, although no incoming packet is sent to it."""
-    variants = in_use()
-
-    def rules(chain: str) -> Iterator[str]:
-        return (iptables.run(version, ["-t", "nat", "-S", chain]) or "" for iptables in variants)
-
+def _has_chain(version: int) -> bool:
+    """Returns whether kube-proxy has created its chain, which it has not just after a boot."""
     with suppress(IptablesError):
-        incoming = "".join(rules("PREROUTING"))
-        return bool(incoming) and "-j KUBE-SERVICES" not in incoming and any(rules("KUBE-SERVICES"))
+        return any(iptables.run(version, ["-t", "nat", "-S", "KUBE-SERVICES"]) for iptables in in_use())
     return False
 
 
@@ -233,9 +225,8 @@ def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
 
 def _parse_match(version: int, load: Expression, mask: bytes, value: bytes) -> Detector | None:
     """Returns the detector that a comparison implements, or None if it compares something else."""
-    # Attribute 2 selects the header of a `payload` or the key of a `meta`, and attribute 3 is the offset.
-    key = number(load.values.get(2, b""))
-    if (load.name, key) == ("payload", _NETWORK_HEADER) and number(load.values[3]) == _SOURCE_OFFSET[version]:
+    key = number(load.values.get(2, b""))  # the key of a `meta`
+    if loads_source(load, version):
         # A prefix of whole bytes is encoded as a shorter value, without a mask.
         length = int.from_bytes(mask).bit_count() if mask else 8 * len(value)
         return ip_network((ip_address(value.ljust(_ADDRESS_BYTES[version], b"\0")), length))

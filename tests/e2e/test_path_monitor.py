@@ -13,15 +13,17 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.routed_cluster import POD_MTU, RoutedCluster
 from support.management import until
-from support.situations.base import DUAL, check, pods_reach_each_other
-from support.situations.checks import on_the_way, restarted
+from support.situations.base import DUAL, check, pods_reach_each_other, run, sysctl
+from support.situations.checks import INNER_PROTOCOL, default_deny, on_the_way, restarted
 from weaveipam.client.sync_transport import Transport
 from weaveipam.routing.check.path_monitor import PathMonitor
+from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.owners import read
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(why_unavailable() is not None, reason="no namespaces")]
 
-NOTICE_S = 60.0
+NOTICE_S = 120.0
+SOURCES = Sources()
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +38,7 @@ def cluster(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 def failing_for_a(cluster: RoutedCluster) -> set[str]:
     """The nodes that fail one round of probes from `a`."""
-    monitor, view = PathMonitor(), read(cluster.daemons["a"].ask("GET", "/v1/routes?pools=pods"))
+    monitor, view = PathMonitor(SOURCES), read(cluster.daemons["a"].ask("GET", "/v1/routes?pools=pods"))
     within(cluster.namespace("a"), lambda: monitor.run_round(view, [*map(ip_network, DUAL)], POD_MTU))
     return set(monitor.failing)
 
@@ -61,6 +63,8 @@ def has_metric(cluster: RoutedCluster, host: str) -> bool:
         ("counter", ""),
         ("icmp type echo-request drop", ""),
         ("udp dport 6785 drop", "bc"),
+        (f"{INNER_PROTOCOL} 6 drop", "c"),
+        (f"{INNER_PROTOCOL} 17 drop", "c"),
         ("ip saddr 10.32.0.0/24 drop", "b"),
         ("ip daddr 172.30.1.1 ip length > 1400 drop", "c"),
         ("ip saddr 172.30.1.1 udp dport 6785 drop", "c"),
@@ -73,7 +77,7 @@ def test_a_round_finds_the_nodes_that_pods_cannot_reach(
     before = cluster.daemons["a"].ask("GET", "/v1/allocations")
 
     with on_the_way(rule)(cluster):
-        assert set(nodes) == failing_for_a(cluster)
+        until(lambda: set(nodes) == failing_for_a(cluster))  # earlier rounds may have used up the sources
 
     assert len(before) == len(cluster.daemons["a"].ask("GET", "/v1/allocations"))
 
@@ -86,8 +90,10 @@ def test_a_round_finds_the_nodes_that_pods_cannot_reach(
         ("udp dport 6785 ip length > 1400 drop", "set mtu = 1350"),
         ("ip saddr 10.32.0.0/24 drop", 'set mode = "vxlan"'),
         ("ip saddr 172.30.0.1 ip daddr 172.30.1.1 drop", "in both directions"),
+        (f"{INNER_PROTOCOL} 6 drop", "checksum offload"),
+        ("udp dport 6785 numgen random mod 10 < 3 drop", "keep getting lost"),
     ],
-    ids=["tunnel", "mtu", "source-validation", "one-way"],
+    ids=["tunnel", "mtu", "source-validation", "one-way", "tcp", "lossy"],
 )
 def test_an_outage_is_reported_and_cleared_unasked(cluster: RoutedCluster, rule: str, advice: str) -> None:
     """An outage reaches the metrics, `check` and `status` with its remedy, and disappears after the fix."""
@@ -97,6 +103,44 @@ def test_an_outage_is_reported_and_cleared_unasked(cluster: RoutedCluster, rule:
         assert "packets-lost" in forks.run("--socket", str(cluster.daemons["a"].socket), "status").stdout
 
     until(lambda: not any(has_metric(cluster, host) for host in cluster.daemons), NOTICE_S)
+
+
+@pytest.mark.slow
+def test_the_monitor_passes_default_deny_firewalls(cluster: RoutedCluster) -> None:
+    """Probes need no open port on either host."""
+    with default_deny("a")(cluster), default_deny("c")(cluster):
+        assert "c" not in failing_for_a(cluster)
+
+
+@pytest.mark.nightly
+def test_a_node_that_does_not_forward_loses_packets(cluster: RoutedCluster) -> None:
+    """The outage behind `forwarding-off` is observed, although the host itself responds."""
+    with sysctl("b", "net.ipv4.conf.eth0.forwarding", "0")(cluster):
+        until(lambda: "b (IPv4)" in losses(cluster, "a"), NOTICE_S)
+
+    until(lambda: not check(cluster), NOTICE_S)
+
+
+@pytest.mark.nightly
+def test_a_node_that_reboots_and_leaves_is_no_loss(program: Path, tmp_path: Path) -> None:
+    """No loss is reported while a node is off, boots without its routes, starts them, and leaves."""
+    with RoutedCluster(tmp_path, program, {"a": (0, 1), "b": (1, 1)}, DUAL[:1]) as cluster:
+        cluster.start()
+        daemon, routes = cluster.daemons["b"], cluster.routes["b"]
+        with cluster.lab.gap("b"):
+            routes.kill()
+            daemon.kill()
+            run(cluster, "b", "ip link del weaveipam0")
+            check(cluster, ["--network"])
+        daemon.start()
+        daemon.wait_ready()
+        check(cluster, ["--network"])
+        routes.start()
+        assert [] == check(cluster, ["--network", "--wait"])
+        assert forks.run("--socket", str(daemon.socket), "leave", "--force").returncode == 0
+        check(cluster, ["--network"])
+
+        assert "packets-lost" not in cluster.routes["a"].log.read_text()
 
 
 @pytest.mark.nightly

@@ -68,6 +68,8 @@ def targets_of(responses: MemberResponses) -> Iterator[dict[str, object]]:
             yield _target(name, skipped=f"{name} runs an earlier release")
         elif not network.routes:
             yield _target(name, skipped=f"weaveipam routes does not run on {name}")
+        elif any(finding.kind == "forwarding-off" for finding in network.findings):
+            yield {**_target(name, network.addresses), "forwards": False}
         else:
             yield _target(name, network.addresses)
     for member in responses.silent:

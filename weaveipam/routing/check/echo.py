@@ -36,7 +36,7 @@ _PMTUDISC_PROBE = 3
 """`IP_PMTUDISC_PROBE`: forbids fragmentation, and ignores the path MTU that the kernel has cached."""
 _TCP = struct.Struct("!HHIIBBHHH")
 """The TCP header: ports, sequence and acknowledgment number, size, flags, window, checksum and pointer."""
-_TCP_PORT = 9
+TCP_PORT = 9
 """The port of the obsolete discard service, which is closed on nearly all hosts."""
 _SYN = 0x02
 _FIRST_PORT = 61000
@@ -129,7 +129,7 @@ def _request(echo: Echo, token: bytes, sequence: int) -> bytes:
 def _syn(echo: Echo, token: bytes, sequence: int) -> bytes:
     """Returns a SYN, padded to its size with zeros. Its source port stands for `sequence`."""
     size_bytes = echo.size_bytes - _HEADER_BYTES[echo.source.version]
-    fields = _FIRST_PORT + sequence % _PORTS, _TCP_PORT, _initial_number(token), 0, 5 << 4, _SYN, 0xFFFF
+    fields = _FIRST_PORT + sequence % _PORTS, TCP_PORT, _initial_number(token), 0, 5 << 4, _SYN, 0xFFFF
     # The pseudo-headers of IPv4 and IPv6 differ only in zeros and in the order of their words.
     pseudo = echo.source.packed + echo.target.packed + struct.pack("!HH", socket.IPPROTO_TCP, size_bytes)
     return _TCP.pack(*fields, checksum(pseudo + _TCP.pack(*fields, 0, 0)), 0).ljust(size_bytes, b"\0")
@@ -151,7 +151,7 @@ def _receive_replies(sockets: Collection[socket.socket], token: bytes, wait_s: f
                 start = (packet[0] & 0xF) * 4 if raw.family == socket.AF_INET else 0
                 sender, port, _, acknowledged, *_ = _TCP.unpack_from(packet, start)
                 is_ours = 0 < acknowledged - _initial_number(token) <= _PACKET_BYTES_MAX
-                if is_ours and sender == _TCP_PORT and port >= _FIRST_PORT:
+                if is_ours and sender == TCP_PORT and port >= _FIRST_PORT:
                     sequences.append(port - _FIRST_PORT)
             elif (reply := ECHO_FORMATS[version].reply_in(packet)) and reply[1].startswith(token):
                 sequences.append(reply[0])

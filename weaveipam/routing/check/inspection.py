@@ -35,6 +35,7 @@ from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
+from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.services.choice import Choice
 from weaveipam.system.log import PlainLog
@@ -45,7 +46,7 @@ REINSPECT_S = 15.0
 """Seconds between periodic inspections while the host has findings."""
 _DELIVERY_S = 20.0
 """Seconds for which periodic rounds keep new probe results, so that the client who asked receives them."""
-_PROBE_FIELDS = ProbeResult._fields[:-3]
+_PROBE_FIELDS = ProbeResult._fields[: ProbeResult._fields.index("device")]
 """The fields of a probe result that are sent to the daemon."""
 
 
@@ -84,8 +85,9 @@ class HostInspector:
         self._others = others
         self._choices = choices
         self._nftables = Nftables()
-        self._prober = Prober(RoutesClient(config.socket))
-        self._monitor = PathMonitor()
+        sources = Sources()
+        self._prober = Prober(RoutesClient(config.socket), sources)
+        self._monitor = PathMonitor(sources)
         self._paths_lock = threading.Lock()
         self._host_lock = threading.Lock()
         self._log_lock = threading.Lock()
@@ -140,7 +142,9 @@ class HostInspector:
                     self._inspect_host(routed, force_reload=depth == "host")
 
     def _diagnose_paths(self, routed: AppliedRouting, targets: Sequence[Any]) -> None:
-        results = self._prober.probe(routed.view, routed.prefixes, routed.mtu, targets)
+        results = self._prober.probe(
+            routed.view, routed.prefixes, routed.mtu, targets, self._monitor.lasting()
+        )
         cut_off = {target["node"] for target in targets if target.get("silent")} & {*self._monitor.lasting()}
         with self._paths_lock:
             self._probed_at = time.monotonic()

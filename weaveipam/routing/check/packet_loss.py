@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.check.flows import SYN, Sample
 from weaveipam.routing.tunnel import DEVICE
 
 COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500, 8896, 9000)
@@ -14,14 +15,19 @@ _OTHER_CAUSES = (
     "If weaveipam check --all has another finding for either end, such as a full conntrack table, begin with "
     "that. If not, watch the packets of weaveipam check --network at both ends:"
 )
-_PING = "If none leave, or all arrive, let the hosts send and accept ping with addresses of the pools"
+SAMPLES, LOSS_MIN = 32, 0.15
+"""
+How many probes measure a loss rate, and the rate that counts as an outage.
+
+A path that loses 30 % reaches that rate in 98 % of the measurements, and a path that loses 5 % in 2 %.
+"""
 
 
 class ProbeResult(NamedTuple):
     """
     The result of probing one node in one IP version.
 
-    All but the last three fields are sent to the daemon, which stores them as a `Probe`.
+    The fields before `device` are sent to the daemon, which stores them as a `Probe`.
     """
 
     node: str
@@ -39,12 +45,52 @@ class ProbeResult(NamedTuple):
     """If full-sized packets are lost, the largest tested size that gets through, or 0 if none does."""
     is_cut_off: bool = False
     """Whether the node is alive according to gossip, but responds neither to requests nor to path probes."""
+    lost_protocols: str = ""
+    """The protocols that are lost although other packets pass, such as `TCP and UDP`."""
+    is_lossy: bool = False
+    """Whether some packets pass, but at least `LOSS_MIN` of them are lost."""
+
+
+def worst_loss(samples: Iterable[Sample]) -> float:
+    """Returns the highest loss rate of any kind of packet. There must be a sample."""
+    kinds: dict[tuple[int, int], list[bool]] = {}
+    for flow, time_us in samples:
+        kinds.setdefault((flow.source.version, flow.size_bytes), []).append(time_us is None)
+    return max(sum(lost) / len(lost) for lost in kinds.values())
+
+
+def judge_protocols(pinged: ProbeResult, samples: Sequence[Sample]) -> ProbeResult:
+    """Corrects the result of a path's echoes by its TCP and UDP samples."""
+    times: dict[int, list[int]] = {flow.size_bytes: [] for flow, _ in samples}
+    for flow, time_us in samples:
+        if time_us is not None:
+            times[flow.size_bytes].append(time_us)
+    tcp, full = times.pop(SYN), times.get(pinged.size_bytes, [])
+    has_udp, has_small_udp = any(times.values()), bool(times.keys() - {pinged.size_bytes})
+    # Only ICMP errors respond to UDP, so silence means nothing unless they arrive for TCP.
+    has_errors = any(flow.is_transit and time_us is not None for flow, time_us in samples)
+    lost = pinged._replace(small_us=None, full_us=None)
+    if not tcp and not has_udp:
+        return lost._replace(lost_protocols="" if pinged.small_us is None else "TCP and UDP")
+    if not tcp or (has_errors and has_small_udp and not has_udp):
+        return lost._replace(lost_protocols="UDP" if tcp else "TCP")
+    return pinged._replace(small_us=min(tcp), full_us=min(full, default=pinged.full_us))
+
+
+def judge_loss(result: ProbeResult, samples: Sequence[Sample]) -> ProbeResult:
+    """Marks a path as lossy if transit and host probes agree, because either may be rate-limited."""
+    methods = ([it for it in samples if it.flow.is_transit == wanted] for wanted in (True, False))
+    loss = min((worst_loss(method) for method in methods if len(method) >= SAMPLES), default=0)
+    if result.small_us is None or loss < LOSS_MIN:
+        return result
+    return result._replace(small_us=None, full_us=None, is_lossy=True)
 
 
 def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
     """Yields a finding for each kind of packet loss in `results`. `port` is the tunnel's UDP port."""
     lost = [result for result in results if not result.skipped and result.full_us is None]
-    silent = [result for result in lost if result.small_us is None]
+    yield from _diagnose_partial(lost)
+    silent = [it for it in lost if it.small_us is None and not it.lost_protocols and not it.is_lossy]
     if unrouted := [result for result in silent if not result.device]:
         why = (
             f"this host has no route to the pods of {_nodes(unrouted)}. Mode direct only reaches neighbours, "
@@ -56,14 +102,14 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
         why = (
             f"probes through the tunnel get no response from {_nodes(vxlan)}. {_OTHER_CAUSES} tcpdump -ni "
             f"any udp port {port}. If they do not arrive, allow UDP port {port} between the nodes in all "
-            f"firewalls and security groups, and forward it if a node is behind NAT. {_PING}"
+            "firewalls and security groups, and forward it if a node is behind NAT"
         )
         yield Report.warning("packets-lost", why=why)
     if direct := [result for result in silent if result.device not in {"", DEVICE}]:
         why = (
             f"probes between pod addresses get no response from {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
-            "-ni any icmp or icmp6. If they do not arrive, the network may drop unknown source addresses, as "
-            f'most clouds do. Turn that check off, or set mode = "vxlan" in [routes] on all nodes. {_PING}'
+            "-ni any udp port 33434. If they do not arrive, the network may drop unknown source addresses, "
+            'as most clouds do. Allow the pools there, or set mode = "vxlan" in [routes] on all nodes'
         )
         yield Report.warning("packets-lost", why=why)
     if cut_off := [result for result in results if result.is_cut_off]:
@@ -81,6 +127,33 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
             f"connections hang. {remedy} in [routes] on all nodes, and create the pods again"
         )
         yield Report.warning("large-packets-lost", why=why)
+
+
+def _diagnose_partial(lost: Sequence[ProbeResult]) -> Iterator[Report]:
+    """Yields the findings for the paths on which some small packets pass."""
+    groups: dict[tuple[str, bool], list[ProbeResult]] = {}
+    for result in lost:
+        if result.lost_protocols:
+            groups.setdefault((result.lost_protocols, result.device == DEVICE), []).append(result)
+    for (protocols, is_tunnelled), results in groups.items():
+        cause = "a firewall or security group between the nodes. Allow all protocols between pod addresses"
+        if is_tunnelled:
+            cause = (
+                "faulty checksum offload in a virtual NIC, such as vmxnet3. Turn it off at both ends, and "
+                f"after each boot: ethtool -K {DEVICE} tx-checksum-ip-generic off"
+            )
+        why = (
+            f"{protocols} packets to the pods of {_nodes(results)} are lost, although other packets pass. "
+            f"Unless another finding, such as conntrack-full, explains that, the usual cause is {cause}"
+        )
+        yield Report.warning("packets-lost", why=why)
+    if lossy := [result for result in lost if result.is_lossy]:
+        why = (
+            f"more than {LOSS_MIN:.0%} of the probes to {_nodes(lossy)} keep getting lost, so connections "
+            "stall. Look for a full conntrack table, an overloaded link, or a faulty member of a bond or "
+            "ECMP route. To see the drops and errors at each end: ip -s link"
+        )
+        yield Report.warning("packets-lost", why=why)
 
 
 def _nodes(results: Sequence[ProbeResult]) -> str:

@@ -1,7 +1,8 @@
 """
 Diagnoses the paths to other nodes, with probes between pool addresses of the nodes.
 
-This runs for `weaveipam check --network`, and when `path_monitor` keeps failing.
+This runs for `weaveipam check --network`, and when `path_monitor` keeps failing. Echoes find the packet
+sizes that pass, and `flow_diagnosis` decides whether the path works.
 
 Because both ends use pool addresses, the probes take the same path as pod traffic. A node with a tunnel
 already has such addresses. Any other node allocates temporary ones and adds them to `lo`. They expire
@@ -13,7 +14,7 @@ from __future__ import annotations
 import errno
 import socket
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from ipaddress import ip_address, ip_interface
 from typing import Any
 
@@ -24,7 +25,9 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
 from weaveipam.routing.check.facts import look_up
+from weaveipam.routing.check.flow_diagnosis import Path, judge_paths
 from weaveipam.routing.check.packet_loss import COMMON_MTUS, ProbeResult
+from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.model import Address, Prefix, View
 from weaveipam.routing.netlink import Netlink, Request
 from weaveipam.routing.services.addresses import expiry_attributes
@@ -45,7 +48,8 @@ _HOST_SCOPE = 254
 class Prober:
     """This node's end of the probes, which provides addresses for other nodes to ping, and pings them."""
 
-    def __init__(self, client: RoutesClient) -> None:
+    def __init__(self, client: RoutesClient, sources: Sources) -> None:
+        self._sources = sources
         self._client = client
         self._temporary: dict[int, tuple[Address, float]] = {}
         """The temporary address of each IP version, and the time until which a probe may start using it."""
@@ -87,13 +91,18 @@ class Prober:
         return allocation.addresses[0].address
 
     def probe(
-        self, view: View, prefixes: Sequence[Prefix], mtu: int, targets: Sequence[Any]
+        self,
+        view: View,
+        prefixes: Sequence[Prefix],
+        mtu: int,
+        targets: Sequence[Any],
+        failing: Collection[str],
     ) -> list[ProbeResult]:
         """
-        Pings each target with small packets and with packets of `mtu` bytes.
+        Probes each target with small packets and with packets of `mtu` bytes.
 
         Each target is a mapping with the keys `node`, `addresses` and `skipped`. Packets are sent only to
-        addresses in the routed `prefixes`.
+        addresses in the routed `prefixes`. The loss rate is measured for the `failing` nodes.
         """
         sources = self.addresses(prefixes)
         results: list[ProbeResult] = []
@@ -112,8 +121,11 @@ class Prober:
                 results.append(ProbeResult(name, version, mtu, skipped=skipped))
                 if not skipped:
                     echoes[name, version] = Echo(sources[version], routed[version], mtu)
+        forwards = {target["node"]: target.get("forwards", True) for target in targets}
         try:
-            measured = _measure(echoes, view.nodes)
+            pinged = _measure(echoes, view.nodes).items()
+            paths = [Path(echoes[pair], it, it.node in failing, forwards[it.node]) for pair, it in pinged]
+            measured = {(it.node, it.family): it for it in judge_paths(paths, view, prefixes, self._sources)}
         except OSError as error:
             advice = ". Give it the capability NET_RAW" if error.errno == errno.EPERM else ""
             why = f"weaveipam routes on {view.name} cannot send packets: {error.strerror}{advice}"

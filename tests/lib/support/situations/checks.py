@@ -183,6 +183,15 @@ def _trusted(source: str) -> str:
     return f"insert rule inet firewalld filter_FORWARD_ZONES ip saddr {source} goto filter_FWD_trusted\n"
 
 
+def default_deny(host: str, hook: str = "input") -> Change:
+    """A firewall with only the ports of the installation guide open."""
+    rules = "ct state established,related accept; udp dport { 6783, 6785 } accept; tcp dport 6783 accept"
+    chain = f"chain own {{ type filter hook {hook} priority 0; policy drop; {rules}; }}"
+    return nftables(host, "inet deny", f"table inet deny {{ {chain}; }}")
+
+
+INNER_PROTOCOL = "udp dport 6785 @th,224,16 0x800 @th,312,8"
+"""The nftables expression for the protocol of an IPv4 packet in the tunnel."""
 VPN = (
     "ip link add vpn0 type veth peer name vpn1",
     "ip link set vpn0 up",
@@ -196,6 +205,22 @@ NO_VPN = ("ip rule del priority 5270", "ip route flush table 52", "ip link del v
 ROWS = (
     Situation("probes-pass", ORDINARY, works=all_probes_pass, flags=NETWORK),
     Situation("probes-pass-without-a-tunnel", DIRECT, works=all_probes_pass, flags=NETWORK),
+    Situation("default-deny", ORDINARY, default_deny("b"), works=all_probes_pass, flags=NETWORK),
+    Situation(
+        "default-deny-for-output",
+        ORDINARY,
+        default_deny("b", "output"),
+        finding=Finding("not-probed", ["UDP port 33434"], ["b"]),
+        flags=NETWORK,
+        nightly=True,
+    ),
+    Situation(
+        "only-ping-passes-the-tunnel",
+        ORDINARY,
+        on_the_way(f"{INNER_PROTOCOL} {{ 6, 17 }} drop"),
+        finding=Finding("packets-lost", ["TCP and UDP", "checksum offload"], ["a", "b", "c"]),
+        flags=NETWORK,
+    ),
     Situation(
         "kube-proxy-and-docker", ORDINARY, iptables("a", KUBE_PROXY_AND_DOCKER), works=pods_reach_each_other
     ),
@@ -209,13 +234,13 @@ ROWS = (
         "firewalld",
         ORDINARY,
         nftables("b", "inet firewalld", FIREWALLD),
-        finding=Finding("firewall-drops-pods", [f"--zone=trusted --add-source={POOL}"], ["b"]),
+        finding=Finding("firewall-drops-pods", [f"address={POOL} destination address={POOL}"], ["b"]),
     ),
     Situation(
         "firewalld-trusts-only-the-pool",
         ORDINARY,
         nftables("b", "inet firewalld", FIREWALLD + _trusted(POOL)),
-        finding=Finding("firewall-drops-pods", ["from other nodes", "--zone=trusted"], ["b"]),
+        finding=Finding("firewall-drops-pods", ["from other nodes", "--policy=weaveipam"], ["b"]),
     ),
     Situation(
         "firewalld-trusts-pool-and-nodes",
@@ -227,7 +252,7 @@ ROWS = (
         "ufw-closes-the-tunnel",
         ORDINARY,
         iptables("c", UFW),
-        finding=Finding("firewall-drops-tunnel", ["ufw allow in 6785/udp"], ["c"]),
+        finding=Finding("firewall-drops-tunnel", ["ufw prepend allow in", "6785 proto udp"], ["c"]),
     ),
     Situation(
         "vpn-table-after-the-main-one",  # as wg-quick does it

@@ -13,7 +13,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.routed_cluster import POD_MTU, RoutedCluster
 from support.management import until
-from support.situations.base import DUAL, check, pods_reach_each_other, run, sysctl
+from support.situations.base import DUAL, ONE_SEGMENT, check, pods_reach_each_other, run, sysctl
 from support.situations.checks import INNER_PROTOCOL, default_deny, on_the_way, restarted
 from weaveipam.client.sync_transport import Transport
 from weaveipam.routing.check.path_monitor import PathMonitor
@@ -124,7 +124,7 @@ def test_a_node_that_does_not_forward_loses_packets(cluster: RoutedCluster) -> N
 @pytest.mark.nightly
 def test_a_node_that_reboots_and_leaves_is_no_loss(program: Path, tmp_path: Path) -> None:
     """No loss is reported while a node is off, boots without its routes, starts them, and leaves."""
-    with RoutedCluster(tmp_path, program, {"a": (0, 1), "b": (1, 1)}, DUAL[:1]) as cluster:
+    with RoutedCluster(tmp_path, program, ONE_SEGMENT, DUAL[:1], ("--mode", "vxlan")) as cluster:
         cluster.start()
         daemon, routes = cluster.daemons["b"], cluster.routes["b"]
         with cluster.lab.gap("b"):
@@ -137,7 +137,7 @@ def test_a_node_that_reboots_and_leaves_is_no_loss(program: Path, tmp_path: Path
         check(cluster, ["--network"])
         routes.start()
         assert [] == check(cluster, ["--network", "--wait"])
-        assert forks.run("--socket", str(daemon.socket), "leave", "--force").returncode == 0
+        assert forks.run("--socket", str(daemon.socket), "leave").returncode == 0
         check(cluster, ["--network"])
 
         assert "packets-lost" not in cluster.routes["a"].log.read_text()

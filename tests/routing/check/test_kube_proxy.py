@@ -150,5 +150,7 @@ def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) ->
             assert [] == kinds_after(f"{iptables('')} iptables -t nat -A PREROUTING -j KUBE-SERVICES")
             assert ["kube-proxy-rules-flushed"] == kinds_after("iptables -t nat -F")
         assert [] == kinds_after("true")
+        with socket.create_server(("127.0.0.1", HEALTH_PORT)):  # it has been switched to nftables mode
+            assert [] == kinds_after("nft 'table ip kube-proxy { chain services { counter; }; }'")
 
     within(segments.add("a", 0, 1), flush)

@@ -149,6 +149,8 @@ int settle(const char *netns, const char *interface, const char *host_interface)
     }
     answer_arp(host_interface);
     forward_from(host_interface);
+    if (strncmp(host_interface, "veth", 4) == 0) /* never on a bridge, which may have other hosts */
+        proxy_arp(host_interface);
     if (!set_accept_dad(host_interface, "0"))
         return 1;
     /* The setting counts for new addresses only, so those that are there are removed and added again. */

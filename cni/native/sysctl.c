@@ -96,6 +96,15 @@ void answer_arp(const char *interface)
         sysctl_set("ipv4", interface, "arp_ignore", '3');
 }
 
+void proxy_arp(const char *interface)
+{
+    char delay[sizeof "neigh//proxy_delay" + IF_NAMESIZE];
+    if (!sysctl_set("ipv4", interface, "proxy_arp", '1'))
+        return;
+    snprintf(delay, sizeof delay, "neigh/%s/proxy_delay", interface);
+    sysctl_set("ipv4", NULL, delay, '0');
+}
+
 void forward_from(const char *interface)
 {
     if (sysctl_has("ipv4", interface, "forwarding", '0') && sysctl_has("ipv4", NULL, "ip_forward", '1'))

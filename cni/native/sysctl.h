@@ -20,6 +20,13 @@ int sysctl_set(const char *family, const char *interface, const char *name, char
  */
 void answer_arp(const char *interface);
 
+/*
+ * Lets the host's end respond immediately to ARP for all addresses that the host routes to other interfaces.
+ *
+ * A virtual machine that takes over the pod's address assumes that its whole subnet is on the link.
+ */
+void proxy_arp(const char *interface);
+
 /* Lets a host that forwards IPv4 do so for packets from this interface, whatever its default is. */
 void forward_from(const char *interface);
 

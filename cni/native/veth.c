@@ -313,6 +313,7 @@ int veth_create(struct veth *veth)
         prepare_end(&veth->host);
         sysctl_set("ipv6", veth->host.name, "accept_ra", '0'); /* a pod must not become the host's router */
         forward_from(veth->host.name);
+        proxy_arp(veth->host.name);
     }
     return status;
 }

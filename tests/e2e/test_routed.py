@@ -9,6 +9,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,10 +24,12 @@ from simulations.testbeds.hosts.namespaces import Lab, ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.routed_cluster import RoutesProcess
+from support.patience import PATIENCE_S
 from weaveipam.routing.state import read_state
 
 HOST = "172.30.0.11"
 PORT = 8080
+ETH_P_ARP = 0x0806
 FAMILIES = pytest.mark.parametrize("family", [0, 1], ids=["IPv4", "IPv6"])
 """The place of an address in the answer to an ADD."""
 
@@ -137,6 +140,25 @@ def test_pods_and_their_node_reach_each_other_at_once(node: Node, family: int) -
     assert ping(first, theirs[family], timeout_s=0.2) is not None
     assert ping(second, ours[family], timeout_s=0.2) is not None
     assert ping(second, HOST, timeout_s=0.2) is not None
+
+
+def test_a_virtual_machine_reaches_pods(node: Node, server: tuple[str, tuple[str, ...]]) -> None:
+    """A guest that takes its subnet as on-link reaches pods, and the node does not claim its address."""
+    guest, (address, _) = node.add()
+    node.run(guest, "ip", "route", "replace", "10.32.0.0/24", "dev", "eth0")
+    assert seen_as(guest, server[1][0], PORT) == address
+
+    with within(guest, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)) as arp:
+        within(guest, lambda: arp.bind(("eth0", ETH_P_ARP)))
+        arp.settimeout(PATIENCE_S)
+        own, other = socket.inet_aton(address), socket.inet_aton(server[1][0])
+        header = bytes.fromhex("0001 0800 06 04 0001") + within(guest, arp.getsockname)[4]
+        # An address conflict probe, an announcement, and an ordinary request.
+        for sender, target in ((bytes(4), own), (own, own), (own, other)):
+            request = header + sender + bytes(6) + target
+            within(guest, partial(arp.sendto, request, ("eth0", ETH_P_ARP, 0, 0, b"\xff" * 6)))
+        while (claimed := arp.recv(64)[14:18]) != other:
+            assert claimed != own
 
 
 def test_later_interfaces_look_for_duplicates(node: Node) -> None:

@@ -200,3 +200,16 @@ def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
 
     (finding,) = node.findings(REPORT_DELAY_S)
     assert finding.startswith("pod-cut-off: the pod behind veth1 has no IPv6 route")
+
+
+def test_running_pods_get_proxy_arp(node: Node) -> None:
+    """A new process enables proxy ARP for the pods that its predecessor recorded, and on no other device."""
+    names = ("conf/veth1/proxy_arp", "neigh/veth1/proxy_delay", "conf/eth0/proxy_arp")
+    paths = [Path("/proc/sys/net/ipv4", name) for name in names]
+    node.reconcile()
+    within(node.namespace, lambda: paths[0].write_text("0"))
+
+    node.restart()
+    node.reconcile()
+
+    assert within(node.namespace, lambda: [int(path.read_text()) for path in paths]) == [1, 0, 0]

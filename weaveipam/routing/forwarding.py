@@ -36,7 +36,7 @@ def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: 
             advertisements, because their first one may not have arrived yet.
         log: Receives each change and each failure.
     """
-    settings = _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else _SYSCTLS
+    settings = _writable_sysctls()
     for version, sysctl in _FORWARDING_SYSCTLS.items():
         name, report = f"net.{sysctl.replace('/', '.')}", None
         try:
@@ -54,6 +54,19 @@ def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: 
     with suppress(OSError):
         if Family.V4 in versions and _read(tunnel) == "0":
             tunnel.write_text("1")
+
+
+def enable_proxy_arp(device: str) -> None:
+    """Enables proxy ARP on a pod's device as the CNI plugin does, for pods that an older plugin connected."""
+    settings = _writable_sysctls() / "ipv4"
+    with suppress(OSError):  # the pod is gone, or the sysctls are read-only
+        if _read(settings / "conf" / device / "proxy_arp") == "0":
+            (settings / "neigh" / device / "proxy_delay").write_text("0")
+            (settings / "conf" / device / "proxy_arp").write_text("1")
+
+
+def _writable_sysctls() -> Path:
+    return _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else _SYSCTLS
 
 
 def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:

@@ -22,6 +22,7 @@ from pathlib import Path
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
+from weaveipam.routing.forwarding import enable_proxy_arp
 from weaveipam.routing.model import Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.pod_links import LinkPart, pod_device, read_parts, routes_of
@@ -76,12 +77,16 @@ class PodRoutes:
     def reconcile(self, netlink: Netlink, now: float) -> None:
         """Records the routes and gateway addresses of new pods, and restores any that are missing."""
         before = _load(self._path) if self._observed is None else self._observed
+        known = self._observed or {}
         try:
             present = read_parts(netlink)
             self._observed = self._merge_parts(before, [*self._notified_routes, *present])
             self._notified_routes, self.due_at = [], math.inf
             if self._observed != before:
                 _store(self._path, self._observed)
+            for part in self._observed.keys() - known.keys():
+                if part.is_route:
+                    enable_proxy_arp(self._observed[part])
             problems = [
                 *self._restore(netlink, self._observed, set(present), now),
                 *_never_routed(self._observed),

@@ -40,8 +40,14 @@ static int family_of(struct json ip)
     return memchr(address.at, ':', address.size) == NULL ? 4 : 6;
 }
 
+/*
+ * `portmap` masquerades all clients in the prefix of the pod's address.  Only the pod itself needs that,
+ * because replies to other pods pass through the host.
+ */
+enum hairpin { POD_ONLY, WHOLE_SUBNET };
+
 /* Writes the configuration with further members, which override earlier ones; whether all was written. */
-static int write_input(int fd, struct json network, struct json ips, int other_family)
+static int write_input(int fd, struct json network, struct json ips, int other_family, enum hairpin hairpin)
 {
     const char *comma = "";
     int failed = dprintf(fd,
@@ -53,8 +59,13 @@ static int write_input(int fd, struct json network, struct json ips, int other_f
         int family = family_of(ip);
         if (family == 0 || family == other_family)
             continue;
-        failed |= dprintf(fd, "%s{\"version\":\"%d\",\"address\":%.*s}", comma, family, (int)address.size,
-                          address.at) < 0;
+        const char *slash = memchr(address.at, '/', address.size), *length = "";
+        if (hairpin == POD_ONLY && slash != NULL) {
+            address.size = (size_t)(slash - address.at);
+            length = family == 4 ? "/32\"" : "/128\"";
+        }
+        failed |= dprintf(fd, "%s{\"version\":\"%d\",\"address\":%.*s%s}", comma, family, (int)address.size,
+                          address.at, length) < 0;
         comma = ",";
     }
     return !failed && dprintf(fd, "]}}") > 0 && lseek(fd, 0, SEEK_SET) == 0;
@@ -99,13 +110,14 @@ static const char *message_in(int output)
 }
 
 /* Calls the program without the addresses of `other_family`, unless that is 0; the exit status. */
-static int call(char *path, enum verb verb, struct json network, struct json ips, int other_family)
+static int call(char *path, enum verb verb, struct json network, struct json ips, int other_family,
+                enum hairpin hairpin)
 {
     char needless[sizeof "could not check ipv4 dnat"];
     int input = memfd_create("input", MFD_CLOEXEC), output = memfd_create("output", MFD_CLOEXEC);
     int status = EXIT_SUCCESS;
     snprintf(needless, sizeof needless, "could not check ipv%c dnat", '0' + other_family);
-    if (input < 0 || output < 0 || !write_input(input, network, ips, other_family))
+    if (input < 0 || output < 0 || !write_input(input, network, ips, other_family, hairpin))
         status = fail(TRY_LATER, "try again", "cannot write the input of portmap: %s", strerror(errno));
     else if (!run(path, verb, NULL, input, output) && strstr(message_in(output), needless) == NULL)
         status = fail(NOT_CONNECTED, "check the pod's host ports, and iptables or nftables on the node",
@@ -113,6 +125,13 @@ static int call(char *path, enum verb verb, struct json network, struct json ips
     close(input);
     close(output);
     return status;
+}
+
+static int check(char *path, struct json network, struct json ips, enum hairpin hairpin)
+{
+    /* Old releases look for the rules of each address in the tables of both families, and so fail for every
+     * pod.  With one family at a time, the complaint about the other can be told apart. */
+    return call(path, CHECK, network, ips, 6, hairpin) || call(path, CHECK, network, ips, 4, hairpin);
 }
 
 int portmap_is_needed(struct json network)
@@ -128,7 +147,7 @@ const char *portmap_delete_other(const char *container, struct json network, str
     if (!find_program(path))
         return "it is not in CNI_PATH";
     int input = memfd_create("input", MFD_CLOEXEC), output = memfd_create("output", MFD_CLOEXEC);
-    if (input < 0 || output < 0 || !write_input(input, network, ips, 0))
+    if (input < 0 || output < 0 || !write_input(input, network, ips, 0, POD_ONLY))
         problem = strerror(errno);
     else if (!run(path, DEL, container, input, output))
         problem = message_in(output);
@@ -147,8 +166,7 @@ int portmap(enum verb verb, struct json network, struct json ips)
                            : fail(NOT_CONNECTED, "run weaveipam cni install --network veth on this node",
                                   "the pod has host ports, and the plugin portmap is not in CNI_PATH");
     if (verb != CHECK)
-        return call(path, verb, network, ips, 0);
-    /* Old releases look for the rules of each address in the tables of both families, and so fail for every
-     * pod.  With one family at a time, the complaint about the other can be told apart. */
-    return call(path, verb, network, ips, 6) || call(path, verb, network, ips, 4);
+        return call(path, verb, network, ips, 0, POD_ONLY);
+    /* `ptp` or an older release may have connected the pod. */
+    return check(path, network, ips, POD_ONLY) && check(path, network, ips, WHOLE_SUBNET);
 }

@@ -198,13 +198,15 @@ def test_a_service_is_reached_from_everywhere(
     assert seen_as(own, service, 80) != addresses[family]
 
 
-def test_a_host_port_leads_to_the_pod(node: Node, server: tuple[str, tuple[str, ...]]) -> None:
+def test_a_host_port_leads_to_the_pod(
+    node: Node, kind: NetworkKind, server: tuple[str, tuple[str, ...]]
+) -> None:
     """Another pod, the node and the pod itself reach a host port, which closes with the pod."""
     own, _ = server
     pod = node.pods[-1]
-    other, _ = node.add()
+    other, (address, _) = node.add()
 
-    assert seen_as(other, HOST, 80)
+    assert seen_as(other, HOST, 80) == (address if kind is NetworkKind.VETH else "10.32.0.1")
     assert seen_as(node.namespace, HOST, 80)
     assert seen_as(node.namespace, "127.0.0.1", 80)
     assert seen_as(own, HOST, 80)

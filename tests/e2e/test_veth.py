@@ -300,6 +300,7 @@ def test_either_chain_checks_and_deletes_the_pods_of_the_other(node: Node, order
 
     main = node.document(new)["plugins"][0]
     config = {**main, "name": node.namespace, "cniVersion": "0.4.0", "prevResult": result}
+    config["runtimeConfig"] = PORTS
     program = next(path / main["type"] for path in node.paths if (path / main["type"]).exists())
     within(node.namespace, lambda: call_plugin(program, "CHECK", pod, config, node.paths))
     node.runtime(new).delete(pod)

@@ -345,3 +345,44 @@ def test_changes_lead_to_the_rules_of_a_new_process(network: Network, first: str
     within(network.one, partial(firewall.reconcile, needs))
     assert logged == out.getvalue()
     assert "warning" not in logged
+
+
+def udp_socket(stack: ExitStack, namespace: str, address: str, port: int) -> socket.socket:
+    """Returns a bound UDP socket that closes with `stack`."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    made = stack.enter_context(within(namespace, lambda: socket.socket(family, socket.SOCK_DGRAM)))
+    made.bind((address, port))
+    made.settimeout(PATIENCE_S)
+    return made
+
+
+def source_seen(client: socket.socket, server: socket.socket, target: str = "") -> tuple[str, int]:
+    """Sends a datagram to the server or to its port at `target`, and returns the source that arrives."""
+    address, port = server.getsockname()[:2]
+    client.sendto(b"!", (target or address, port))
+    source = server.recvfrom(1)[1]
+    return source[0], source[1]
+
+
+@pytest.mark.skipif(not shutil.which("conntrack"), reason="conntrack is missing: apt-get install conntrack")
+@pytest.mark.parametrize(("pods", "nodes"), [("10.32.0.", "172.30.0."), ("fd00:32::", "fd30::")])
+def test_flows_that_began_before_the_nat_rules(network: Network, pods: str, nodes: str) -> None:
+    """New NAT rules apply to the unanswered flows that they match, and all other entries stay."""
+    one, version, service = network.one, ip_address(f"{pods}1").version, f"{nodes}96"
+    network.rule(one, version, f"-t nat -A OUTPUT -d {service} -j DNAT --to {pods}2")
+    ip(one, f"addr add {nodes}77 dev veth1 nodad noprefixroute")
+    with ExitStack() as stack:
+        bound = partial(udp_socket, stack)
+        pod, node = bound(network.pod, f"{pods}1", 1), bound(one, f"{nodes}77", 2)
+        silent, replying = bound(network.two, f"{nodes}2", 3), bound(network.two, f"{nodes}2", 4)
+        far_pod = bound(network.far_pod, f"{pods}2", 5)
+        for server in (silent, replying, far_pod, node):
+            assert source_seen(pod, server)[0] == f"{pods}1"
+        source_seen(replying, pod)
+        assert source_seen(node, far_pod, service)[0] == f"{nodes}77"
+
+        keep(one, NEEDS)
+
+        command = ["ip", "netns", "exec", one, "conntrack", "-L", "-f", f"ipv{version}", "-p", "udp"]
+        assert len(subprocess.check_output(command).splitlines()) == 3
+        assert source_seen(pod, silent)[0] == source_seen(node, far_pod, service)[0] == f"{nodes}1"

@@ -17,7 +17,9 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.chains import (
+    FROM_NODE,
     HOST_PORTS,
+    MASQUERADE,
     MOVED,
     PARENTS,
     SERVICES,
@@ -31,6 +33,7 @@ from weaveipam.routing.chains import (
     node_chains,
     services_chain,
 )
+from weaveipam.routing.conntrack import reset_flows_from_node, reset_flows_from_pods
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
 from weaveipam.routing.masquerade import from_node_chain, masquerade_chain
 from weaveipam.routing.model import Address, Prefix
@@ -121,7 +124,7 @@ class Firewall:
             chains = self._desired_chains(version, inputs)
             for chain in chains:
                 try:
-                    self._ensure_chain(chain, checks_tree=checks_trees)
+                    self._ensure_chain(chain, inputs, checks_tree=checks_trees)
                 except (OSError, IptablesError) as error:
                     if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
                         why = f"{error}. The kernel needs the modules xt_TEE and xt_hl"
@@ -136,9 +139,14 @@ class Firewall:
         is_complete = checks_trees and not (errors or handover_warning)
         self._last_applied = current if has_generation and is_complete else None
 
+    def _masqueraded(self, version: int, inputs: FirewallInputs) -> dict[Prefix, bool]:
+        """Returns whether to masquerade each routed prefix of an IP version."""
+        prefixes = (prefix for prefix in inputs.prefixes if prefix.version == version)
+        return {prefix: inputs.masquerade.get(prefix, self._masquerade) for prefix in prefixes}
+
     def _desired_chains(self, version: int, inputs: FirewallInputs) -> list[Chain]:
-        prefixes = [prefix for prefix in inputs.prefixes if prefix.version == version]
-        masqueraded = {prefix: inputs.masquerade.get(prefix, self._masquerade) for prefix in prefixes}
+        masqueraded = self._masqueraded(version, inputs)
+        prefixes = [*masqueraded]
         chains = [masquerade_chain(masqueraded, self._masquerade_except)]
         # A host that needs none of the other rules might not have iptables installed.
         if prefixes and (any(chains) or self._forward_accept or inputs.closed):
@@ -153,7 +161,7 @@ class Firewall:
         chains.append(moved_chain(version, inputs.moved))
         return [chain for chain in chains if chain is not None]
 
-    def _ensure_chain(self, chain: Chain, *, checks_tree: bool) -> None:
+    def _ensure_chain(self, chain: Chain, inputs: FirewallInputs, *, checks_tree: bool) -> None:
         """Applies the changes to a chain since it was last installed, or installs it if it is not intact."""
         # If anything fails, the chain's state is unknown, so the next call starts from a listing.
         before, listing = self._installed.pop(chain[:2], (None, None))
@@ -171,6 +179,19 @@ class Firewall:
             self._log(
                 Report.info("firewall-changed", chain=chain.name, family=chain.version, variant=variant)
             )
+            self._reset_flows(chain, inputs)
+
+    def _reset_flows(self, chain: Chain, inputs: FirewallInputs) -> None:
+        """Lets a NAT chain that was just installed translate the flows that are stuck without it."""
+        masqueraded = self._masqueraded(chain.version, inputs)
+        try:
+            if chain.name == MASQUERADE:
+                reset_flows_from_pods(masqueraded, self._masquerade_except)
+            elif chain.name == FROM_NODE:
+                reset_flows_from_node(masqueraded, inputs.node)
+        except OSError as error:
+            why = f"{error}. The kernel needs the module nf_conntrack_netlink"
+            self._log(Report.warning("flows-not-reset", chain=chain.name, why=why))
 
     def _remove_unwanted(self, version: int, names: Collection[str]) -> None:
         """Removes unwanted chains. Each is looked for only once, because no other program creates them."""

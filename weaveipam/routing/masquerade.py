@@ -25,10 +25,23 @@ def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) 
     version = next(iter(pods)).version
     exempt = (*pods, *(prefix for prefix in exceptions if prefix.version == version), _MULTICAST[version])
     rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *(f"-d {prefix} -j RETURN" for prefix in exempt)]
-    inner_first = sorted(pods, key=lambda prefix: -prefix.prefixlen)  # a pool can be nested in another pool
     targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
-    rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in inner_first]
+    rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in _inner_first(pods)]
     return Chain(version, MASQUERADE, tuple(rules))
+
+
+def is_masqueraded(
+    source: Address, destination: Address, pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]
+) -> bool:
+    """Returns whether `masquerade_chain` translates a packet with these addresses."""
+    if destination.is_multicast or any(destination in prefix for prefix in (*pods, *exceptions)):
+        return False
+    return next((pods[prefix] for prefix in _inner_first(pods) if source in prefix), False)
+
+
+def _inner_first(prefixes: Iterable[Prefix]) -> list[Prefix]:
+    """Sorts prefixes so that a nested pool precedes the pool around it."""
+    return sorted(prefixes, key=lambda prefix: -prefix.prefixlen)
 
 
 def from_node_chain(prefixes: Sequence[Prefix], node: Address | None) -> Chain:

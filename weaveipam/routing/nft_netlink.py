@@ -51,6 +51,8 @@ class Change(NamedTuple):
 class Connection(socket.socket):
     """A netlink socket for the nftables subsystem. All methods raise OSError if the kernel rejects them."""
 
+    subsystem = _SUBSYSTEM
+    """The netfilter subsystem that `request` addresses."""
     _commits = 0
     """The number of transactions that this process has committed."""
     _commits_lock = threading.Lock()
@@ -67,7 +69,7 @@ class Connection(socket.socket):
 
         The caller must consume all responses before it sends the next request.
         """
-        self.send(_message(kind, family, values, flags))
+        self.send(_message(kind, family, values, flags, self.subsystem))
         while True:
             for message_type, response_flags, payload in self._receive():
                 # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
@@ -127,8 +129,8 @@ def items(nested: bytes) -> Iterator[dict[int, bytes]]:
         start += length + -length % 4
 
 
-def _message(kind: int, family: int, values: Attributes, flags: int) -> bytes:
-    return _frame(_SUBSYSTEM << 8 | kind, flags, _GENERAL.pack(family, 0, 0) + _encode(values))
+def _message(kind: int, family: int, values: Attributes, flags: int, subsystem: int = _SUBSYSTEM) -> bytes:
+    return _frame(subsystem << 8 | kind, flags, _GENERAL.pack(family, 0, 0) + _encode(values))
 
 
 def _frame(kind: int, flags: int, body: bytes) -> bytes:

@@ -8,6 +8,7 @@ import json
 import select
 import shutil
 import socket
+import struct
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -386,3 +387,18 @@ def test_flows_that_began_before_the_nat_rules(network: Network, pods: str, node
         command = ["ip", "netns", "exec", one, "conntrack", "-L", "-f", f"ipv{version}", "-p", "udp"]
         assert len(subprocess.check_output(command).splitlines()) == 3
         assert source_seen(pod, silent)[0] == source_seen(node, far_pod, service)[0] == f"{nodes}1"
+
+
+@pytest.mark.parametrize("masquerade", [True, False])
+def test_a_late_fin_does_not_reveal_a_masqueraded_pod(network: Network, *, masquerade: bool) -> None:
+    """A FIN that conntrack does not know leaves the node only if the pod is not masqueraded."""
+    keep(network.one, NEEDS._replace(masquerade=dict.fromkeys(PREFIXES, masquerade)))
+    set_sysctl(network.one, "net.netfilter.nf_conntrack_checksum", "0")
+    fin, syn = 0x11, 0x02
+    raw = partial(socket.socket, socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_TCP)
+
+    with within(network.pod, raw) as sender, within(network.two, raw) as receiver:
+        receiver.settimeout(PATIENCE_S)
+        for flags in (fin, syn):
+            sender.sendto(struct.pack("!HH8xBB6x", 1234, 80, 5 << 4, flags), ("172.30.0.2", 0))
+        assert receiver.recv(64)[33] == (syn if masquerade else fin)

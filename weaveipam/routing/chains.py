@@ -1,14 +1,14 @@
 """
 Builds the rules of weaveipam's iptables chains, which `firewall` installs. This module performs no I/O.
 
-Rules that drop packets are in the `mangle` table, so that another program's rules in `filter` cannot accept
-those packets first.
+Rules that close ports are in the `mangle` table, so that another program's rules in `filter` cannot accept
+the packets first.
 """
 
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import lru_cache
 from ipaddress import summarize_address_range
 from types import MappingProxyType
@@ -91,12 +91,6 @@ class Pods(NamedTuple):
 
     The prefixes alone miss a pod that spoofs its source address or uses a link-local address.
     """
-
-
-def forward_chain(prefixes: Sequence[Prefix]) -> Chain:
-    """Returns the chain that accepts forwarded packets from and to `prefixes`."""
-    rules = [f"{side} {prefix} -j ACCEPT" for prefix in prefixes for side in ("-s", "-d")]
-    return Chain(prefixes[0].version, FORWARD, tuple(rules))
 
 
 def node_chains(version: int, pods: Pods, ports: Collection[Port]) -> tuple[Chain, Chain]:

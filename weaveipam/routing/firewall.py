@@ -27,7 +27,6 @@ from weaveipam.routing.chains import (
     Pods,
     Port,
     ServicePorts,
-    forward_chain,
     host_ports_chain,
     moved_chain,
     node_chains,
@@ -35,7 +34,7 @@ from weaveipam.routing.chains import (
 )
 from weaveipam.routing.conntrack import reset_flows_from_node, reset_flows_from_pods
 from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
-from weaveipam.routing.masquerade import from_node_chain, masquerade_chain
+from weaveipam.routing.masquerade import forward_chain, from_node_chain, masquerade_chain
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.nft_netlink import generation
 from weaveipam.routing.rule_tree import Tree, parse_tree, tree_changes
@@ -152,7 +151,7 @@ class Firewall:
         if prefixes and (any(chains) or self._forward_accept or inputs.closed):
             chains.append(from_node_chain(prefixes, inputs.node))
         if prefixes and self._forward_accept:
-            chains.append(forward_chain(prefixes))
+            chains.append(forward_chain(masqueraded, self._masquerade_except))
         # Pods have link-local IPv6 addresses even if no pool has an IPv6 range.
         if inputs.closed and (prefixes or (inputs.prefixes and has_ipv6())):
             chains += node_chains(version, inputs.pods, inputs.closed)

@@ -1,15 +1,17 @@
-"""Builds the iptables chains that rewrite source addresses. This module performs no I/O."""
+"""Builds the iptables chains that forward and masquerade pod traffic. This module performs no I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from weaveipam.routing.chains import FROM_NODE, MASQUERADE, POD_DEVICES, Chain
+from weaveipam.routing.chains import FORWARD, FROM_NODE, MASQUERADE, POD_DEVICES, Chain
 from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
 
 _MULTICAST: Mapping[int, str] = {4: "224.0.0.0/4", 6: "ff00::/8"}
 _KUBE_PROXY_MARK = "0x4000/0x4000"
 """The mark on packets that kube-proxy masquerades itself."""
+_LATE_CLOSE = "-p tcp ! --tcp-flags FIN,RST NONE -m conntrack --ctstate INVALID"
+"""The match for a FIN or RST of a connection that conntrack has already forgotten."""
 
 
 def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) -> Chain | None:
@@ -28,6 +30,24 @@ def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) 
     targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
     rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in _inner_first(pods)]
     return Chain(version, MASQUERADE, tuple(rules))
+
+
+def forward_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) -> Chain:
+    """
+    Returns the chain that accepts forwarded pod traffic. The arguments are those of `masquerade_chain`.
+
+    NAT skips a late FIN or RST, so the chain drops those that would leave the node with a masqueraded pod's
+    address. Packets to pods are accepted first, and do not pay for that test.
+    """
+    version = next(iter(pods)).version
+    rules = [f"-d {prefix} -j ACCEPT" for prefix in pods]
+    exempt = [prefix for prefix in exceptions if prefix.version == version]
+    for prefix in _inner_first(pods):
+        if pods[prefix]:
+            rules += [f"-s {prefix} -d {destination} -j ACCEPT" for destination in exempt]
+            rules.append(f"-s {prefix} {_LATE_CLOSE} -j DROP")
+        rules.append(f"-s {prefix} -j ACCEPT")
+    return Chain(version, FORWARD, tuple(rules))
 
 
 def is_masqueraded(

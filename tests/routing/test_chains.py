@@ -97,10 +97,11 @@ def network(segments: Segments, request: pytest.FixtureRequest) -> Network:
     return Network(segments, request.param)
 
 
-def keep(node: str, needs: FirewallInputs) -> None:
+def keep(node: str, needs: FirewallInputs, *, random_fully: bool = True) -> None:
     """Sets the rules, as a process that has just started."""
     out = io.StringIO()
-    firewall = Firewall(masquerade=True, forward_accept=True, log=PlainLog("json", Level.WARNING, out))
+    log = PlainLog("json", Level.WARNING, out)
+    firewall = Firewall(masquerade=True, forward_accept=True, random_fully=random_fully, log=log)
     within(node, lambda: firewall.reconcile(needs))
     assert not out.getvalue()
 
@@ -402,3 +403,12 @@ def test_a_late_fin_does_not_reveal_a_masqueraded_pod(network: Network, *, masqu
         for flags in (fin, syn):
             sender.sendto(struct.pack("!HH8xBB6x", 1234, 80, 5 << 4, flags), ("172.30.0.2", 0))
         assert receiver.recv(64)[33] == (syn if masquerade else fin)
+
+
+def test_masquerading_can_keep_source_ports(network: Network) -> None:
+    """After a restart without `random_fully`, a server sees the pod's own port."""
+    keep(network.one, NEEDS)
+    keep(network.one, NEEDS, random_fully=False)
+    with ExitStack() as stack:
+        pod = udp_socket(stack, network.pod, "10.32.0.1", 41641)
+        assert source_seen(pod, udp_socket(stack, network.two, "172.30.0.2", 3478)) == ("172.30.0.1", 41641)

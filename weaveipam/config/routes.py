@@ -108,6 +108,7 @@ class RoutesConfig(SharedConfig):
     masquerade_except: tuple[IPv4Network | IPv6Network, ...] = option(
         (), _parse_networks, "CIDR", "Do not masquerade traffic to this CIDR. Can be repeated."
     )
+    random_fully: bool = switch("Give each masqueraded connection a random source port.", default=True)
     forward_accept: bool = switch("Accept pod traffic in the firewall's FORWARD chain.", default=True)
     close_ports: bool = switch("Block pods from reaching the gossip and tunnel ports.", default=True)
     monitor_paths: bool = switch("Continuously probe the pods' path to a few other nodes.", default=True)

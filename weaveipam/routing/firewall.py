@@ -76,10 +76,12 @@ class Firewall:
         forward_accept: bool,
         log: PlainLog,
         masquerade_except: Collection[Prefix] = (),
+        random_fully: bool = True,
     ) -> None:
         """Takes a log for changes and failures. The other arguments are `RoutesConfig` settings."""
         self._masquerade = masquerade
         self._masquerade_except = masquerade_except
+        self._random_fully = random_fully
         self._forward_accept = forward_accept
         self._log = log
         self._installed: dict[tuple[int, str], tuple[Chain, str | None]] = {}
@@ -146,7 +148,7 @@ class Firewall:
     def _desired_chains(self, version: int, inputs: FirewallInputs) -> list[Chain]:
         masqueraded = self._masqueraded(version, inputs)
         prefixes = [*masqueraded]
-        chains = [masquerade_chain(masqueraded, self._masquerade_except)]
+        chains = [masquerade_chain(masqueraded, self._masquerade_except, random_fully=self._random_fully)]
         # A host that needs none of the other rules might not have iptables installed.
         if prefixes and (any(chains) or self._forward_accept or inputs.closed):
             chains.append(from_node_chain(prefixes, inputs.node))

@@ -287,6 +287,7 @@ class RoutesLoop:
         firewall = Firewall(
             masquerade=self._config.masquerade,
             masquerade_except=self._config.masquerade_except,
+            random_fully=self._config.random_fully,
             forward_accept=self._config.forward_accept,
             log=self._log,
         )

@@ -14,20 +14,23 @@ _LATE_CLOSE = "-p tcp ! --tcp-flags FIN,RST NONE -m conntrack --ctstate INVALID"
 """The match for a FIN or RST of a connection that conntrack has already forgotten."""
 
 
-def masquerade_chain(pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix]) -> Chain | None:
+def masquerade_chain(
+    pods: Mapping[Prefix, bool], exceptions: Iterable[Prefix], *, random_fully: bool = True
+) -> Chain | None:
     """
     Returns the chain that masquerades traffic from pods to other hosts, or None if no prefix needs it.
 
     Args:
         pods: Whether to masquerade each routed prefix. All prefixes must have the same IP version.
         exceptions: Destinations that see the pods' own addresses. Pods and multicast groups always do.
+        random_fully: Whether to randomize source ports, instead of keeping them where possible.
     """
     if not any(pods.values()):
         return None
     version = next(iter(pods)).version
     exempt = (*pods, *(prefix for prefix in exceptions if prefix.version == version), _MULTICAST[version])
     rules = [f"-m mark --mark {_KUBE_PROXY_MARK} -j RETURN", *(f"-d {prefix} -j RETURN" for prefix in exempt)]
-    targets = {True: "MASQUERADE --random-fully", False: "RETURN"}
+    targets = {True: "MASQUERADE --random-fully" if random_fully else "MASQUERADE", False: "RETURN"}
     rules += [f"-s {prefix} -j {targets[pods[prefix]]}" for prefix in _inner_first(pods)]
     return Chain(version, MASQUERADE, tuple(rules))
 

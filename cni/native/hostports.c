@@ -5,6 +5,8 @@
  *
  * A note is never changed, and is only removed under its lock.  So calls wait only for ports that are being
  * closed.  Notes are not synced, because the rules end with the host.
+ *
+ * `weaveipam routes` restores missing rules from the notes.  So a note is also locked while `portmap` runs.
  */
 
 #define _GNU_SOURCE /* flock */
@@ -27,6 +29,8 @@
 #include "portmap.h"
 
 enum { NAME_BYTES = NAME_MAX + 1, DIRECTORY_BYTES = 256, PATH_BYTES = DIRECTORY_BYTES + NAME_BYTES };
+/* 20 seconds in all, so that a hung `weaveipam routes` cannot block a pod for ever. */
+enum { LOCK_TRIES_MAX = 2000, LOCK_PAUSE_US = 10000 };
 
 static char directory[DIRECTORY_BYTES];
 
@@ -55,36 +59,49 @@ static void find_path(char path[PATH_BYTES], struct json network)
 static int lock(int fd)
 {
     struct stat file;
-    return flock(fd, LOCK_EX) == 0 && fstat(fd, &file) == 0 && file.st_nlink > 0;
+    for (int tries = 0; flock(fd, LOCK_EX | LOCK_NB) != 0 && tries < LOCK_TRIES_MAX; tries++)
+        usleep(LOCK_PAUSE_US);
+    return fstat(fd, &file) == 0 && file.st_nlink > 0;
 }
 
-/* Returns when no other call can use the note any more. */
-static void remove_note(const char *path)
+/* Returns a descriptor that holds the lock of a note, or -1 if there is no note. */
+static int take_note(const char *path)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0 || lock(fd))
+        return fd;
+    close(fd);
+    return -1;
+}
+
+/* Closes the result of `take_note` or `write_note`. */
+static void release_note(int fd, const char *path, int removes)
+{
     if (fd < 0)
         return;
-    if (lock(fd))
+    if (removes)
         unlink(path);
     close(fd);
 }
 
-/* A pod also starts if its note cannot be written. */
-static void write_note(const char *path, struct json network, const struct veth *veth)
+/* Returns a descriptor that holds the lock of the new note, or -1.  A pod also starts without a note. */
+static int write_note(const char *path, struct json network, const struct veth *veth)
 {
     char draft[PATH_BYTES];
     unsigned index = if_nametoindex(veth->host.name);
     if (path[0] == '\0' || index == 0)
-        return;
+        return -1;
     mkdir(directory, 0700);
     snprintf(draft, sizeof draft, "%s/draft-%u", directory, index);
     int fd = open(draft, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0)
-        return;
+        return -1;
     int size = dprintf(fd, "{\"index\":%u,\"ips\":%.*s,\"network\":%.*s}", index, (int)veth->ips.size,
                        veth->ips.at, (int)network.size, network.at);
-    if (close(fd) != 0 || size < 0 || rename(draft, path) != 0)
-        unlink(draft);
+    if (size >= 0 && lock(fd) && rename(draft, path) == 0)
+        return fd;
+    release_note(fd, draft, 1);
+    return -1;
 }
 
 int hostports_open(struct json network, const struct veth *veth)
@@ -93,9 +110,11 @@ int hostports_open(struct json network, const struct veth *veth)
     if (!portmap_is_needed(network))
         return EXIT_SUCCESS;
     find_path(path, network);
-    remove_note(path);
-    write_note(path, network, veth); /* first, because the runtime can kill this program at any time */
-    return portmap(ADD, network, veth->ips);
+    release_note(take_note(path), path, 1);
+    int note = write_note(path, network, veth); /* first, because the runtime can kill this program */
+    int status = portmap(ADD, network, veth->ips);
+    release_note(note, path, 0);
+    return status;
 }
 
 int hostports_close(struct json network, const struct veth *veth, int keeps_note)
@@ -103,10 +122,10 @@ int hostports_close(struct json network, const struct veth *veth, int keeps_note
     char path[PATH_BYTES];
     if (!portmap_is_needed(network))
         return EXIT_SUCCESS;
-    int status = portmap(DEL, network, veth->ips);
     find_path(path, network);
-    if (status == EXIT_SUCCESS || !keeps_note)
-        remove_note(path);
+    int note = take_note(path);
+    int status = portmap(DEL, network, veth->ips);
+    release_note(note, path, status == EXIT_SUCCESS || !keeps_note);
     return status;
 }
 

@@ -293,6 +293,21 @@ def test_deleted_routes_to_a_pod_come_back(program: Path, kind: NetworkKind, tmp
             assert 1 == node.run(node.namespace, "ip", "route").count("dev veth")
 
 
+def test_the_routes_process_restores_host_ports(program: Path, tmp_path: Path) -> None:
+    """A host port returns even if its pod started, and its rules were deleted, while `routes` was down."""
+    assert program.exists()
+    with Lab() as lab:
+        node = start(lab, tmp_path, NetworkKind.VETH, "pods=10.32.0.0/24")
+        with node.daemon, RoutesProcess(node.daemon, ["--pool", "pods"]) as routes:
+            node.daemon.wait_ready()
+            pod, _ = node.add(portMappings=[{"hostPort": 80, "containerPort": PORT, "protocol": "tcp"}])
+            node.run(node.namespace, "iptables", "-t", "nat", "-F")
+            routes.start()
+            node.daemon.wait(lambda: "host-ports-restored" in str(routes.events()), "serving host ports")
+            with within(pod, lambda: socket.create_server(("", PORT))):
+                within(node.namespace, lambda: socket.create_connection((HOST, 80), PATIENCE_S)).close()
+
+
 def test_a_pool_without_a_gateway_is_named(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
     """The plugin needs a gateway. The error names the pool without one, and the command that sets it."""
     assert program.exists()

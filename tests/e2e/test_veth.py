@@ -7,6 +7,8 @@ The main plugin `weaveipam-veth` with a real daemon and kernel, built with sanit
 from __future__ import annotations
 
 import errno
+import fcntl
+import io
 import json
 import os
 import re
@@ -40,8 +42,12 @@ from simulations.testbeds.hosts.conflist import (
 from simulations.testbeds.hosts.namespaces import Lab, ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
+from support.patience import PATIENCE_S
+from weaveipam.core.protocol.reports import Level
 from weaveipam.routing import state
+from weaveipam.routing.host_ports import HostPorts
 from weaveipam.routing.state import State, StateFile
+from weaveipam.system.log import PlainLog
 
 SOURCES = sorted((Path(__file__).parents[2] / "cni" / "native").glob("*.c"))
 PORTS = {"portMappings": [{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}]}
@@ -560,6 +566,57 @@ def test_no_old_port_leads_to_the_next_user_of_an_address(node: Node) -> None:
     node.paths = paths
     node.call("ADD", node.pod(args=old.args))
     assert not targets(node)
+
+
+def restore_host_ports(node: Node) -> None:
+    """Reconciles the host ports, as a routes process that has just started."""
+    log = PlainLog("json", Level.INFO, io.StringIO())
+    within(node.namespace, HostPorts(str(node.daemon.socket), log).reconcile)
+    assert not log.standing()
+
+
+@pytest.mark.skipif(not shutil.which("nft"), reason="nft is missing: apt-get install nftables")
+@pytest.mark.parametrize("keys", [{}, {"snat": False, "conditionsV4": ["!", "-s", "192.0.2.0/24"]}])
+def test_host_ports_return_after_a_firewall_reload(node: Node, keys: dict[str, Any]) -> None:
+    """The restored rules equal those of `portmap`, apply to waiting UDP flows, and go with the pod."""
+    udp = {"HostPort": 53, "ContainerPort": 5353, "Protocol": "udp", "HostIP": "10.32.0.1"}
+    pod, keys = node.pod(), {**keys, "runtimeConfig": {"portMappings": [udp, *PORTS["portMappings"]]}}
+    result = node.call("ADD", pod, **keys)
+    listing = "iptables -t nat -S; ip6tables -t nat -S"
+    before = run(node.namespace, listing)
+    run(node.namespace, "ip link set lo up; nft flush ruleset; iptables -A INPUT -m state --state NEW")
+    create = partial(socket.socket, type=socket.SOCK_DGRAM)
+
+    with within(node.namespace, create) as client, within(Path(pod.netns).name, create) as server:
+        server.bind(("", 5353))
+        server.settimeout(PATIENCE_S)
+        client.sendto(b"lost", ("10.32.0.1", 53))
+        restore_host_ports(node)
+        client.sendto(b"arrives", ("10.32.0.1", 53))
+        assert server.recv(64) == b"arrives"
+
+    assert run(node.namespace, listing) == before
+    node.call("DEL", pod, prevResult=result, **keys)
+    assert not node.remains()
+
+
+def test_only_running_pods_get_their_host_ports_back(node: Node) -> None:
+    """Nothing is restored during a CNI call for the pod, and restored rules go when the pod vanishes."""
+    pod = node.pod()
+    result = node.call("ADD", pod, runtimeConfig=PORTS, ipam={"family": "4"})
+    run(node.namespace, "iptables -t nat -F")
+    (note,) = node.daemon.socket.parent.glob(f"*/{node.namespace}:{pod.container_id}")
+    with note.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        restore_host_ports(node)
+    assert not targets(node)
+    restore_host_ports(node)
+    assert targets(node)
+
+    vanish(node, pod, result)
+    restore_host_ports(node)
+    assert "rule" not in node.remains()
+    node.call("DEL", pod, runtimeConfig=PORTS)
 
 
 def test_without_the_daemon(node: Node) -> None:

@@ -71,6 +71,17 @@ def reset_flows_from_node(prefixes: Collection[Prefix], node: Address | None) ->
         _delete_flows(next(iter(prefixes)).version, is_stale)
 
 
+def reset_flows_to_ports(version: int, ports: Collection[tuple[Address | None, Port]]) -> None:
+    """Deletes the stale entries for host ports, where None is any address. Raises OSError on failure."""
+    local = _local_addresses()
+
+    def is_stale(flow: _Flow) -> bool:
+        is_mapped = (None, flow.port) in ports or (flow.destination, flow.port) in ports
+        return is_mapped and flow.destination in local and not flow.is_dnat
+
+    _delete_flows(version, is_stale)
+
+
 def _local_addresses() -> dict[Address, set[int]]:
     """Returns the host's addresses, each with the indexes of its devices."""
     devices: dict[Address, set[int]] = {}

@@ -27,6 +27,7 @@ from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.check.server import remove_socket, serve
 from weaveipam.routing.firewall import Firewall, FirewallInputs
 from weaveipam.routing.host import Host, ReconcileResult
+from weaveipam.routing.host_ports import HostPorts
 from weaveipam.routing.kernel_events import RouteEvents
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
@@ -305,10 +306,12 @@ class RoutesLoop:
     def _watch_other_rules(self) -> None:
         """Reacts to changes in other programs' rules. Has its own thread, so that it delays no Service."""
         tracking = TunnelTracking(self._config.track_tunnel, self._log)
+        host_ports = HostPorts(self._config.socket, self._log)
         while True:
             self._outcome_changed.clear()
             if self._outcome is not None:
                 tracking.reconcile(self._outcome.tunnel, time.monotonic())
+            host_ports.reconcile()
             self._outcome_changed.wait(CHECK_S)
 
     def _wait(self, netlink: Netlink, events: RouteEvents, host: Host) -> str:

@@ -344,6 +344,21 @@ def test_a_policy_that_drops_lets_pods_pass(shared: RoutedCluster) -> None:
 
 
 @needs_iptables
+@pytest.mark.skipif(not shutil.which("conntrack"), reason="conntrack is missing: apt-get install conntrack")
+def test_only_the_inner_packets_are_tracked(shared: RoutedCluster) -> None:
+    """By default, pod traffic through the tunnel adds no conntrack entries for the outer packets."""
+    pods = [shared.add_pod(host) for host in "ac"]
+
+    def is_untracked() -> bool:
+        run(shared, "a", "conntrack", "-F")
+        assert unreached(shared, pods) == []
+        entries = run(shared, "a", "conntrack", "-L")
+        return "icmp" in entries and "dport=6785 " not in entries
+
+    shared.daemons["a"].wait(is_untracked, "exempting the tunnel")
+
+
+@needs_iptables
 def test_net_admin_is_enough(shared: RoutedCluster) -> None:
     """The routes process needs no capability other than NET_ADMIN."""
     shared.routes["a"].close()

@@ -84,7 +84,7 @@ def test_the_manifest_grants_just_that() -> None:
         ("", "secrets", "weaveipam-gossip", "get", "update"),
         ("", "configmaps", "weaveipam-services", "weaveipam-pools", "get"),
         ("", "configmaps", "weaveipam-secondary-networks", "get"),
-        ("", "configmaps", "weaveipam-nodes", "patch"),
+        ("", "configmaps", "weaveipam-nodes", "get", "patch"),
         ("", "configmaps", "weaveipam-service-ledger", "patch"),
         ("apps", "daemonsets", DAEMON_SET, "get"),
         ("apps", "daemonsets", "weaveipam-network-policy", "get"),

@@ -236,7 +236,9 @@ class ElectionState:
             return None
         # Keep the links, because other nodes use them to recognize this node when it responds for an address.
         published = decode_profile(self._members.published or b"") or NodeProfile()
-        last = report or NodeProfile(published.links, bond_ports=published.bond_ports)
+        last = report or NodeProfile(
+            published.links, bond_ports=published.bond_ports, ignores_label=published.ignores_label
+        )
         return last._replace(is_running=False, is_ready=inputs.is_ready)
 
     def _is_deaf(self, report: NodeProfile) -> bool:

@@ -160,6 +160,8 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
         example = example._replace(mtu=overlay_mtu())
     if installed := read_example(content):
         example = example.with_chained(installed.chained)
+        if installed.chained or content != installed.content():  # the operator may have chosen the pools
+            example = example._replace(pools=example.pools or installed.pools)
         # Service meshes watch the file, and would answer each write with one in their own format.
         if example.document() == installed.document() == json.loads(content):
             return config

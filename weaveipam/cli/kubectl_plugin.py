@@ -628,6 +628,24 @@ class Cluster:
         return self.reader.config_map("cilium-config") if self.pod_network == "Cilium" else {}
 
     @cached_property
+    def has_service_pools(self) -> bool:
+        """Whether weaveipam has a pool for Services, which can also be left from an earlier installation."""
+        return any(pool["spec"].get("services") for pool in self.reader.items("weavepools.weaveipam.io"))
+
+    @cached_property
+    def metallb_controller(self) -> str:
+        """The Deployment of MetalLB's controller as `NAMESPACE/NAME`, unless it is stopped."""
+        for item in self.reader.items("deployments", "--all-namespaces"):
+            for container in item["spec"]["template"]["spec"]["containers"]:
+                if (
+                    item["spec"]["replicas"]
+                    and container["name"] == "controller"
+                    and "metallb" in container["image"]
+                ):
+                    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+        return ""
+
+    @cached_property
     def load_balancers(self) -> list[str]:
         """The names of the other products that serve LoadBalancer Services."""
         is_bundled = self.distribution == "k3s" and "servicelb" not in self.server_flag("disable")
@@ -726,7 +744,12 @@ def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
 
 
 def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
-    if cluster.pod_network:
+    if cluster.pod_network == UNRECOGNIZED:
+        plan.changes.append(
+            "Some nodes already have a CNI configuration. If it is from a pod network that you use, omit the "
+            "feature pod-network. Otherwise remove it from /etc/cni/net.d, unless it is weaveipam's."
+        )
+    elif cluster.pod_network:
         plan.pod_cidrs = []
         plan.refuse(
             f"The cluster already has a pod network: {cluster.pod_network}. To keep it, omit the feature "
@@ -824,11 +847,24 @@ def _check_kernels(cluster: Cluster, plan: Plan) -> None:
 
 
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
-    plan.notes += [
-        f"LoadBalancer Services are served by {name}. These values add no pool, so they change no address. "
-        f'Before you create a pool, follow "{MIGRATIONS[name]}" in the manual.'
-        for name in cluster.load_balancers
-    ]
+    for name in cluster.load_balancers:
+        served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
+        if name == "PureLB":
+            plan.refuse(f"{served} weaveipam would allocate from the same service groups. Follow {guide}")
+        elif not cluster.has_service_pools:
+            plan.notes.append(
+                f"{served} These values add no pool, so they change no address. Before you create a pool, "
+                f"follow {guide}"
+            )
+        elif name == "MetalLB" and cluster.metallb_controller:
+            plan.changes.append(
+                f"{served} weaveipam has pools too, so both would assign addresses. Scale the Deployment "
+                f"{cluster.metallb_controller} to 0 replicas, and follow {guide}"
+            )
+        elif name != UNRECOGNIZED:
+            plan.notes.append(
+                f"{served} weaveipam will also serve them, from its existing pools. See {guide}"
+            )
 
 
 def _fit_multus(cluster: Cluster, plan: Plan) -> None:
@@ -1208,6 +1244,8 @@ ASSIGNMENT_TIMEOUT_S = 30.0
 _HOW_TO_STOP = {
     "ServiceLB": "Restart all K3s servers with --disable=servicelb",
     "kube-vip": "Set svc_enable=false in its manifest",
+    "PureLB": "Delete its Deployment and its DaemonSet",
+    "Cilium's LB-IPAM": "Disable it",
 }
 
 
@@ -1292,6 +1330,8 @@ def _find_cluster_obstacles(invocation: Invocation, cluster: Cluster) -> Iterato
     for name in cluster.load_balancers:
         if name in _HOW_TO_STOP:
             yield f"{name} still serves Services. {_HOW_TO_STOP[name]}"
+    if cluster.metallb_controller:
+        yield "MetalLB still assigns addresses. To keep them, use: kubectl weaveipam import metallb"
     for item in list_objects(invocation, "/apis/apps/v1/deployments"):
         if "kube-vip-cloud-provider" in item["metadata"]["name"] and item["spec"]["replicas"]:
             yield f"the Deployment {qualified_name(item)} still assigns addresses. Scale it to 0 replicas"

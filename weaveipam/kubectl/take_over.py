@@ -29,6 +29,8 @@ ASSIGNMENT_TIMEOUT_S = 30.0
 _HOW_TO_STOP = {
     "ServiceLB": "Restart all K3s servers with --disable=servicelb",
     "kube-vip": "Set svc_enable=false in its manifest",
+    "PureLB": "Delete its Deployment and its DaemonSet",
+    "Cilium's LB-IPAM": "Disable it",
 }
 
 
@@ -113,6 +115,8 @@ def _find_cluster_obstacles(invocation: Invocation, cluster: Cluster) -> Iterato
     for name in cluster.load_balancers:
         if name in _HOW_TO_STOP:
             yield f"{name} still serves Services. {_HOW_TO_STOP[name]}"
+    if cluster.metallb_controller:
+        yield "MetalLB still assigns addresses. To keep them, use: kubectl weaveipam import metallb"
     for item in list_objects(invocation, "/apis/apps/v1/deployments"):
         if "kube-vip-cloud-provider" in item["metadata"]["name"] and item["spec"]["replicas"]:
             yield f"the Deployment {qualified_name(item)} still assigns addresses. Scale it to 0 replicas"

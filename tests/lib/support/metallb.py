@@ -11,7 +11,7 @@ from support.supplied import supplied
 
 BINARIES = ("metallb-controller", "metallb-speaker")
 NAMESPACE = "metallb-system"
-_IMAGE = "registry.example.org/metallb:test"
+_IMAGE = "registry.example.org/metallb/all:test"
 _PLURALS = {
     "Community": "communities",
     **{kind: f"{kind.lower()}es" for kind in ("ServiceL2Status", "ServiceBGPStatus")},

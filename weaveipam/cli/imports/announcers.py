@@ -9,12 +9,14 @@ from typing import Any, NamedTuple
 from weaveipam.cli.common import Failure, Refused, ask, note
 from weaveipam.cli.output import Table
 from weaveipam.client.responses import AnnouncementPreview
+from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.wording import listed
 
 COLUMNS = "address services speaker? node state why"
 STALLED_S = 120.0
 """Seconds without progress after which the wait ends."""
 POLL_S = 2.0
+_ELECTION_KEYS = {"name", "ranges", "services", "node_selector", "announcer_selector", "announcer_interfaces"}
 _KEEP_SPEAKERS = "Keep MetalLB's speakers running until this command succeeds"
 
 
@@ -24,6 +26,8 @@ class Announcers(NamedTuple):
     rows: list[AnnouncementPreview]
     error: str = ""
     """Why the daemon could not predict anything."""
+    is_temporary: bool = False
+    """Whether the daemon knows of Services, but could not read them."""
 
     def addresses(self, *states: str) -> list[str]:
         """Returns the addresses in any of these states."""
@@ -41,7 +45,7 @@ class Announcers(NamedTuple):
             raise Failure(
                 f"no node will announce {listed(blocked)}. The column WHY has the reason", _KEEP_SPEAKERS
             )
-        if has_waited and self.error:
+        if self.error and (has_waited or (dry_run and self.is_temporary)):
             raise Failure(f"cannot check the announcements: {self.error}", _KEEP_SPEAKERS)
         if has_waited and (pending := self.addresses("expected")):
             message = f"weaveipam does not announce {listed(pending)} yet. To see why: weaveipam check --all"
@@ -52,8 +56,7 @@ def find_announcers(
     pools: Iterable[Mapping[str, Any]], speakers: Mapping[str, str], *, wait: bool
 ) -> Announcers:
     """Returns the prediction for these pool definitions. With `wait`, first waits until it has come true."""
-    # `exclude` does not affect the election, and can be too long for a request.
-    tables = [{key: value for key, value in table.items() if key != "exclude"} for table in pools]
+    tables = [{key: value for key, value in table.items() if key in _ELECTION_KEYS} for table in pools]
     fewest, deadline = None, 0.0
     while True:
         try:
@@ -61,7 +64,7 @@ def find_announcers(
                 ask("POST", "/v1/announcements/preview", {"pools": tables, "speakers": speakers})
             )
         except Refused as refused:
-            return Announcers([], refused.detail)
+            return Announcers([], refused.detail, refused.reason == Reason.NOT_READY)
         pending = len(found.addresses("expected"))
         if not (wait and pending):
             return found

@@ -78,7 +78,12 @@ def create_pools(conversion: Conversion, *, dry_run: bool, wait: bool) -> None:
         rows.append({**row, "detail": detail or None, "definition": table})
     gaps = [gap._asdict() for gap in conversion.gaps]
     created = sum(row["outcome"] == CREATED for row in rows)
-    usable = (definitions.get(it["name"], it["definition"]) for it in rows if it["outcome"] != Outcome.FAILED)
+    # An existing pool keeps its own settings, but only the addresses in MetalLB's ranges are taken over.
+    usable = (
+        {**definitions.get(row["name"], row["definition"]), "ranges": row["ranges"]}
+        for row in rows
+        if row["outcome"] != Outcome.FAILED or definitions.get(row["name"], {}).get("services")
+    )
     announcers = find_announcers(usable, conversion.speakers, wait=wait)
     facts = dict(conversion.facts)
     if announcers.error:

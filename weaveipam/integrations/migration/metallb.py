@@ -68,6 +68,10 @@ _LOCAL_ADVICE = (
     "nodes have no address. To announce as MetalLB does, import with --layer2, or "
     "run `weaveipam pool change NAME --services layer2`"
 )
+_PREPARATION_ADVICE = (
+    "nodes add the addresses of BGP pools to an interface, which can disrupt MicroK8s, Talos and Calico. "
+    'First follow "Prepare nodes for local and remote mode" in the manual'
+)
 _BGP_ADVICE = "weaveipam does not speak BGP. Set this in a BGP daemon on the nodes, such as BIRD"
 
 
@@ -139,6 +143,8 @@ def read_metallb(objects: Sequence[Object], *, layer2: bool = False) -> Conversi
             settings["services"] = "layer2"
         elif settings["services"] == "local":
             facts["mode"] = _LOCAL_ADVICE
+        elif settings["services"] != "none":
+            facts["BGP"] = _PREPARATION_ADVICE
         tables.append({"name": name, **{key: value for key, value in settings.items() if value}})
     return Conversion(tables, list(dict.fromkeys(gaps)), facts, dict(_speakers(objects)))
 

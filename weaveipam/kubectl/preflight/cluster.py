@@ -219,6 +219,24 @@ class Cluster:
         return self.reader.config_map("cilium-config") if self.pod_network == "Cilium" else {}
 
     @cached_property
+    def has_service_pools(self) -> bool:
+        """Whether weaveipam has a pool for Services, which can also be left from an earlier installation."""
+        return any(pool["spec"].get("services") for pool in self.reader.items("weavepools.weaveipam.io"))
+
+    @cached_property
+    def metallb_controller(self) -> str:
+        """The Deployment of MetalLB's controller as `NAMESPACE/NAME`, unless it is stopped."""
+        for item in self.reader.items("deployments", "--all-namespaces"):
+            for container in item["spec"]["template"]["spec"]["containers"]:
+                if (
+                    item["spec"]["replicas"]
+                    and container["name"] == "controller"
+                    and "metallb" in container["image"]
+                ):
+                    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+        return ""
+
+    @cached_property
     def load_balancers(self) -> list[str]:
         """The names of the other products that serve LoadBalancer Services."""
         is_bundled = self.distribution == "k3s" and "servicelb" not in self.server_flag("disable")

@@ -67,7 +67,12 @@ def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
 
 
 def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
-    if cluster.pod_network:
+    if cluster.pod_network == UNRECOGNIZED:
+        plan.changes.append(
+            "Some nodes already have a CNI configuration. If it is from a pod network that you use, omit the "
+            "feature pod-network. Otherwise remove it from /etc/cni/net.d, unless it is weaveipam's."
+        )
+    elif cluster.pod_network:
         plan.pod_cidrs = []
         plan.refuse(
             f"The cluster already has a pod network: {cluster.pod_network}. To keep it, omit the feature "
@@ -165,11 +170,24 @@ def _check_kernels(cluster: Cluster, plan: Plan) -> None:
 
 
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
-    plan.notes += [
-        f"LoadBalancer Services are served by {name}. These values add no pool, so they change no address. "
-        f'Before you create a pool, follow "{MIGRATIONS[name]}" in the manual.'
-        for name in cluster.load_balancers
-    ]
+    for name in cluster.load_balancers:
+        served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
+        if name == "PureLB":
+            plan.refuse(f"{served} weaveipam would allocate from the same service groups. Follow {guide}")
+        elif not cluster.has_service_pools:
+            plan.notes.append(
+                f"{served} These values add no pool, so they change no address. Before you create a pool, "
+                f"follow {guide}"
+            )
+        elif name == "MetalLB" and cluster.metallb_controller:
+            plan.changes.append(
+                f"{served} weaveipam has pools too, so both would assign addresses. Scale the Deployment "
+                f"{cluster.metallb_controller} to 0 replicas, and follow {guide}"
+            )
+        elif name != UNRECOGNIZED:
+            plan.notes.append(
+                f"{served} weaveipam will also serve them, from its existing pools. See {guide}"
+            )
 
 
 def _fit_multus(cluster: Cluster, plan: Plan) -> None:

@@ -37,7 +37,7 @@ pytestmark = [
 
 GUIDE = sections(ROOT / "docs" / "services" / "migration.md")
 PREFLIGHT, PREVIEW, IMPORT, STOP_SPEAKERS = GUIDE["Migrate from MetalLB"]
-ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=8m"
+START_METALLB, UNINSTALL = GUIDE["Roll back to MetalLB"]
 PORT, COUNT = 7007, 8
 
 
@@ -60,7 +60,7 @@ def user(tmp_path: Path) -> Iterator[User]:
         metallb.install_metallb(user, "192.0.2.200-192.0.2.219")
         for number in range(COUNT):
             user.run(f"kubectl expose pod echo --name s{number} --type LoadBalancer --port {PORT}")
-        user.repeat(f"test $(kubectl get servicel2statuses -A -o name | wc -l) = {COUNT}")
+        wait_for_speakers(user)
         yield user
     finally:
         cluster.stop()
@@ -107,14 +107,19 @@ def open_connections(user: User, addresses: Iterable[str]) -> Iterator[None]:
         echo()
 
 
-def install(user: User) -> None:
-    """Runs the Helm command that `preflight` prints."""
-    user.run(f"{user.run(PREFLIGHT)}{ROLLOUT}")
+def wait_for_speakers(user: User) -> None:
+    """Waits until MetalLB reports a node for each Service."""
+    user.repeat(f"test $(kubectl get servicel2statuses -A -o jsonpath={{..status.node}} | wc -w) = {COUNT}")
 
 
 def migrate(user: User) -> None:
-    """Follows steps 2 to 4, and waits until the speakers are gone."""
-    assert COUNT == user.run(PREVIEW).count("it stays on its node")
+    """Follows all steps, and waits until the speakers are gone."""
+    user.run(user.run(PREFLIGHT))
+    preview = user.run(PREVIEW)
+    logs = (
+        "kubectl -n kube-system logs -l app.kubernetes.io/name=weaveipam --all-containers --prefix --tail 60"
+    )
+    assert COUNT == preview.count("it stays on its node"), preview + user.run(logs)
     assert COUNT == user.run(IMPORT).count(" announced ") == count_held(user)
     user.run(STOP_SPEAKERS)
     user.repeat(f'test -z "$(kubectl -n {metallb.NAMESPACE} get pods -o name)"')
@@ -124,12 +129,13 @@ def test_there_and_back_and_there_again(user: User) -> None:
     """The preview stops a wrong install, and no step changes an address or resets a connection."""
     addresses = addresses_of(user)
     with open_connections(user, addresses):
-        user.run(user.run(PREFLIGHT).replace("ControlPlane=true", "ControlPlane=false") + ROLLOUT)
+        user.run(user.run(PREFLIGHT).replace("ControlPlane=true", "ControlPlane=false"))
         assert "no node will announce 192.0.2.2" in user.run(PREVIEW, fails=True)
-        install(user)
         migrate(user)
     with open_connections(user, addresses):
-        user.run("".join(GUIDE["Roll back to MetalLB"]))
+        user.run(START_METALLB)
+        wait_for_speakers(user)
+        user.run(UNINSTALL)
         until(lambda: count_held(user) == 0, PATIENCE_S)
     assert addresses == addresses_of(user)
 
@@ -138,8 +144,8 @@ def test_there_and_back_and_there_again(user: User) -> None:
         user.repeat(f"kubectl get service {name} | grep -w {address}")
         user.run(f"kubectl annotate service {name} metallb.io/loadBalancerIPs-")
     swapped = [addresses[1], addresses[0], *addresses[2:]]
-    user.run(IMPORT.splitlines()[0])
+    assert "Scale the Deployment metallb-system/controller" in user.run(PREFLIGHT, fails=True)
+    user.run(IMPORT.partition("&&")[0])
     with open_connections(user, swapped):
-        install(user)
         migrate(user)
     assert swapped == addresses_of(user)

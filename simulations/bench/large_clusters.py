@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
@@ -25,6 +24,7 @@ from simulations.scale.large_cluster import LEADER, WORKER, LargeCluster, add_ho
 from simulations.testbeds.apiserver import PROGRAMS, find_programs
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import cpu_s, memory_bytes
 
 T = TypeVar("T")
 
@@ -133,7 +133,7 @@ async def _measure(bench: Bench, size: Size, directory: Path, lab: Lab) -> Readi
         await asyncio.sleep(bench.scaled(10))
         samples = [await _sample(pids) for _ in range(bench.scaled(IDLE_SAMPLES))]
         for name, pid in pids.items():
-            readings[USAGE, f"{name}: memory, idle", "B"] = _memory_bytes(pid, "VmRSS")
+            readings[USAGE, f"{name}: memory, idle", "B"] = memory_bytes(pid, "VmRSS")
             readings[USAGE, f"{name}: CPU usage, idle", "%"] = _usage(samples, name)
         quiet = {name: median(_usage([sample], name) for sample in samples) for name in pids}
         samples = []
@@ -147,7 +147,7 @@ async def _measure(bench: Bench, size: Size, directory: Path, lab: Lab) -> Readi
         await _verify(cluster, _rounds(bench))
         for name, pid in pids.items():
             readings[USAGE, f"{name}: CPU usage during the changes", "%"] = _usage(samples, name)
-            readings[USAGE, f"{name}: peak memory", "B"] = _memory_bytes(pid, "VmHWM")
+            readings[USAGE, f"{name}: peak memory", "B"] = memory_bytes(pid, "VmHWM")
         return readings
 
 
@@ -164,11 +164,11 @@ async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Read
     readings[STARTS, "the controller has assigned its first address", "s"] = time.monotonic() - began
     await asyncio.sleep(SETTLE_S_PER_NODE * size.nodes)
     bench.progress(f"creating {size.services:,} Services")
-    began, controller_s, leader_s = time.monotonic(), _cpu_s(controller.pid), leader.cpu_s
+    began, controller_s, leader_s = time.monotonic(), cpu_s(controller.pid), leader.cpu_s
     others = range(1, size.services)
     await asyncio.gather(cluster.await_addresses(others), cluster.create_services(others))
     readings[STARTS, "all Services are created and have an address", "s"] = time.monotonic() - began
-    readings[STARTS, f"{CONTROLLER}: CPU time for them", "s"] = _cpu_s(controller.pid) - controller_s
+    readings[STARTS, f"{CONTROLLER}: CPU time for them", "s"] = cpu_s(controller.pid) - controller_s
     readings[STARTS, f"{LEADER_DAEMON}: CPU time for them", "s"] = leader.cpu_s - leader_s
     await _publish_all(cluster)
     bench.progress("starting another node")
@@ -186,7 +186,7 @@ async def _start(bench: Bench, cluster: LargeCluster, size: Size, readings: Read
     }
     pids = {name: pid for name, pid in found.items() if pid}
     for name in (DAEMON, ROUTES):
-        readings[STARTS, f"{name}: CPU time until then", "s"] = _cpu_s(pids[name])
+        readings[STARTS, f"{name}: CPU time until then", "s"] = cpu_s(pids[name])
     for name in cluster.daemons:
         await cluster.wait(name, partial(_has_all_profiles, cluster, name), "it has all profiles", poll_s=2)
     return pids
@@ -252,12 +252,12 @@ class _Sample(NamedTuple):
 
 async def _sample(pids: Mapping[str, int], change: Callable[[], Awaitable[None]] | None = None) -> _Sample:
     """Makes a change, and measures each process until the worker has handled it. An idle round is fixed."""
-    began, before = time.monotonic(), {name: _cpu_s(pid) for name, pid in pids.items()}
+    began, before = time.monotonic(), {name: cpu_s(pid) for name, pid in pids.items()}
     if change:
         await change()
     await asyncio.sleep(ROUND_S)
     while True:
-        sample = _Sample(time.monotonic() - began, {name: _cpu_s(pids[name]) - before[name] for name in pids})
+        sample = _Sample(time.monotonic() - began, {name: cpu_s(pids[name]) - before[name] for name in pids})
         needed_s = min(ROUND_S + PAUSE_FACTOR * (sample.cpu_s[DAEMON] + sample.cpu_s[ROUTES]), ROUND_MAX_S)
         if not change or sample.wall_s >= needed_s:
             return sample
@@ -266,15 +266,3 @@ async def _sample(pids: Mapping[str, int], change: Callable[[], Awaitable[None]]
 
 def _usage(samples: Sequence[_Sample], name: str) -> float:
     return sum(sample.cpu_s[name] for sample in samples) / sum(sample.wall_s for sample in samples)
-
-
-def _cpu_s(pid: int) -> float:
-    """Returns the CPU time of a process and its exited children. `/proc` alone counts in steps of 10 ms."""
-    children = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
-    clock = ~pid << 3 | 2  # the ID that clock_getcpuclockid(3) returns on Linux
-    return time.clock_gettime(clock) + sum(map(int, children)) / os.sysconf("SC_CLK_TCK")
-
-
-def _memory_bytes(pid: int, field: str) -> int:
-    (kibibytes,) = re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    return int(kibibytes) << 10

@@ -105,6 +105,7 @@ class AnnouncingCluster(Closable):
             for name, host in self._hosts.items():
                 for number in (PORT, OTHER_PORT):
                     _serve(stack, host, ("::", number), partial(_greet, name))
+            for host in (self._client, *self._hosts.values()):
                 _serve(stack, host, ("::ffff:127.0.0.1", port), partial(self._forward, port))
             account = self._install(directory / "account", kubeconfig.with_name("ca.crt"))
             self.daemons: dict[str, Daemon] = {}
@@ -305,6 +306,8 @@ class AnnouncingCluster(Closable):
     def _forward(self, port: int, downstream: socket.socket) -> None:
         """Proxies a connection from a node's loopback interface to the API server outside it."""
         with socket.create_connection(("127.0.0.1", port)) as upstream:
+            for end in (downstream, upstream):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while self.has_api_server:
                 for source in select.select([downstream, upstream], [], [], 0.2)[0]:
                     if not (data := source.recv(1 << 16)):

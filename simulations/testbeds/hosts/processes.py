@@ -309,6 +309,13 @@ class Daemon(Closable):
 
 def cpu_s(pid: int | None) -> float:
     """Returns the CPU time that a running process and its exited children have used, in seconds."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    # These are the fields utime, stime, cutime and cstime in proc_pid_stat(5).
-    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    # These are the fields cutime and cstime in proc_pid_stat(5), which count only in steps of 10 ms.
+    children = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    assert pid is not None
+    clock = ~pid << 3 | 2  # the ID that clock_getcpuclockid(3) returns on Linux
+    return time.clock_gettime(clock) + sum(map(int, children)) / os.sysconf("SC_CLK_TCK")
+
+
+def memory_bytes(pid: int, name: str = "VmRSS") -> int:
+    """Returns one of the memory sizes in proc_pid_status(5)."""
+    return int(Path(f"/proc/{pid}/status").read_text().partition(f"{name}:")[2].split()[0]) << 10

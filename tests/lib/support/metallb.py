@@ -5,19 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from simulations.testbeds.kubernetes import workload
+from simulations.testbeds.metallb import BINARIES, NAMESPACE, definitions, layer2_pool, make_object
 from support.kubernetes_page import User
 from support.product_images import load_image
 from support.supplied import supplied
 
-BINARIES = ("metallb-controller", "metallb-speaker")
-NAMESPACE = "metallb-system"
 _IMAGE = "registry.example.org/metallb/all:test"
-_PLURALS = {
-    "Community": "communities",
-    **{kind: f"{kind.lower()}es" for kind in ("ServiceL2Status", "ServiceBGPStatus")},
-    **{kind: f"{kind.lower()}s" for kind in ("IPAddressPool", "L2Advertisement", "BGPAdvertisement")},
-    **{kind: f"{kind.lower()}s" for kind in ("BGPPeer", "BFDProfile", "ConfigurationState")},
-}
 _FIELDS = {"NODE": "spec.nodeName", "POD": "metadata.name", "IP": "status.podIP"}
 _SPEAKER = """
 echo 0123456789abcdef > /dev/shm/secretkey
@@ -30,42 +23,18 @@ _CONTROLLER = "exec metallb-controller --namespace metallb-system --pod-name $PO
 def install_metallb(user: User, addresses: str) -> None:
     """Installs MetalLB with one layer 2 pool and without its webhook. Control plane nodes announce too."""
     load_image(user, _IMAGE, [supplied(name) for name in BINARIES])
-    workload.apply(user.cluster, [_crd(kind, plural) for kind, plural in _PLURALS.items()])
+    workload.apply(user.cluster, definitions())
     user.repeat("kubectl wait --for condition=Established crd --all")
     user.run(f"kubectl create namespace {NAMESPACE}")
     account = f"--serviceaccount {NAMESPACE}:default"
     user.run(f"kubectl create clusterrolebinding metallb --clusterrole cluster-admin {account}")
     objects = [
-        _object("metallb.io/v1beta1", "IPAddressPool", "lan", {"addresses": [addresses]}),
-        _object("metallb.io/v1beta1", "L2Advertisement", "lan", {}),
+        *layer2_pool(addresses),
         _workload("Deployment", "controller", _CONTROLLER),
         _workload("DaemonSet", "speaker", _SPEAKER),
     ]
     workload.apply(user.cluster, objects)
     user.run(f"kubectl -n {NAMESPACE} rollout status deployment,daemonset --timeout 5m")
-
-
-def _crd(kind: str, plural: str) -> dict[str, Any]:
-    version = {
-        "name": "v1beta1",
-        "served": True,
-        "storage": True,
-        "subresources": {"status": {}},
-        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}},
-    }
-    newer = [version | {"name": "v1beta2", "storage": False}] if kind == "BGPPeer" else []
-    names = {"plural": plural, "kind": kind}
-    spec = {"group": "metallb.io", "scope": "Namespaced", "names": names, "versions": [version, *newer]}
-    return _object("apiextensions.k8s.io/v1", "CustomResourceDefinition", f"{plural}.metallb.io", spec)
-
-
-def _object(version: str, kind: str, name: str, spec: object) -> dict[str, Any]:
-    return {
-        "apiVersion": version,
-        "kind": kind,
-        "metadata": {"name": name, "namespace": NAMESPACE},
-        "spec": spec,
-    }
 
 
 def _workload(kind: str, name: str, script: str) -> dict[str, Any]:
@@ -81,4 +50,4 @@ def _workload(kind: str, name: str, script: str) -> dict[str, Any]:
     }
     pod = {"hostNetwork": name == "speaker", "terminationGracePeriodSeconds": 2, "containers": [container]}
     template = {"metadata": {"labels": labels}, "spec": pod}
-    return _object("apps/v1", kind, name, {"selector": {"matchLabels": labels}, "template": template})
+    return make_object("apps/v1", kind, name, {"selector": {"matchLabels": labels}, "template": template})

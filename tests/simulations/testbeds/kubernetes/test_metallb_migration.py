@@ -14,13 +14,15 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds import metallb
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node_namespaces import in_network
-from support import add_on, metallb
+from support import add_on
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PATIENCE_S, User, sections
 from support.management import until
+from support.metallb import install_metallb
 from support.supplied import supplied
 from weaveipam import __version__
 from weaveipam.config.cluster_facts import EXCLUDED
@@ -57,7 +59,7 @@ def user(tmp_path: Path) -> Iterator[User]:
             add_on.configure_pod_network(user, node)
         user.run(f"kubectl label nodes --all {EXCLUDED}=")
         user.run(f"kubectl run echo --image {BUSYBOX} --command -- nc -ll -p {PORT} -e cat")
-        metallb.install_metallb(user, "192.0.2.200-192.0.2.219")
+        install_metallb(user, "192.0.2.200-192.0.2.219")
         for number in range(COUNT):
             user.run(f"kubectl expose pod echo --name s{number} --type LoadBalancer --port {PORT}")
         wait_for_speakers(user)

@@ -1,0 +1,220 @@
+"""Runs weaveipam and MetalLB in turn, on three nodes in layer 2 mode, and compares their speed and cost."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import socket
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from itertools import chain
+from pathlib import Path
+from statistics import median
+from typing import NamedTuple
+
+from simulations.bench.bench import Bench, FailedError
+from simulations.bench.load_balancers import LoadBalancer, MetalLB, Weaveipam
+from simulations.bench.results import Row, Table
+from simulations.testbeds import metallb
+from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster, create_slice
+from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.processes import cpu_s, memory_bytes
+from simulations.testbeds.hosts.segments import UPLINK
+from simulations.testbeds.third_party import find_supplied
+from weaveipam.kube.client import Client
+from weaveipam.kube.service_status import SERVICES
+from weaveipam.routing.services.claims import PROBES_PER_ROUND, RESPONSE_TIMEOUT_S
+
+TITLE = "Beside MetalLB"
+NODES, MANY, SINGLES, IDLE_S = 3, 500, 7, 30
+PAUSE_S, TIMEOUT_S = 1.3, 300.0
+PROBE_S = PROBES_PER_ROUND * RESPONSE_TIMEOUT_S
+_ARP, _RECEIVE_BUFFER = 0x806, 33
+"""`ETH_P_ARP` and `SO_RCVBUFFORCE`."""
+_AUDIT_POLICY = {
+    "apiVersion": "audit.k8s.io/v1",
+    "kind": "Policy",
+    "omitStages": ["ResponseStarted", "ResponseComplete"],
+    "rules": [{"level": "None", "users": ["system:apiserver"]}, {"level": "Metadata"}],
+}
+
+
+class Reading(NamedTuple):
+    """A measured quantity. The target is `factor` times MetalLB's value, plus `allowance`."""
+
+    text: str
+    unit: str
+    factor: float | None = None
+    allowance: float = 0.0
+
+
+class _Announcements:
+    """The ARP packets that a client hears from Service addresses. Create it in the client's namespace."""
+
+    def __init__(self) -> None:
+        self.wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK)
+        self.wire.bind((UPLINK, _ARP))
+        self.wire.setsockopt(socket.SOL_SOCKET, _RECEIVE_BUFFER, 1 << 24)
+        self.senders: dict[bytes, str] = {}
+        """The MAC address that last announced each address."""
+
+    async def wait(self, is_done: Callable[[], bool], began: float) -> float:
+        """Listens until a condition holds, and returns the seconds since `began`. Raises TimeoutError."""
+        async with asyncio.timeout(TIMEOUT_S):
+            while not is_done():
+                self._note(await asyncio.get_running_loop().sock_recv(self.wire, 64))
+        return time.monotonic() - began
+
+    def catch_up(self) -> None:
+        with suppress(BlockingIOError):
+            while True:
+                self._note(self.wire.recv(64))
+
+    def _note(self, frame: bytes) -> None:
+        hardware, address = frame[22:28], frame[28:32]
+        if address < socket.inet_aton("198.18.8.0") and address.startswith(bytes((198, 18))):
+            self.senders[address] = hardware.hex(":")
+
+
+class _Run:
+    """The measurements of one product."""
+
+    def __init__(self, bench: Bench, cluster: AnnouncingCluster, product: LoadBalancer, audit: Path) -> None:
+        self._bench, self._cluster, self._product, self._audit = bench, cluster, product, audit
+        self._heard = within(cluster.lab.place("client").namespace, _Announcements)
+        self._count = 0
+        self._values: dict[Reading, float] = {}
+
+    async def measure(self, client: Client) -> dict[Reading, float]:
+        with self._heard.wire:
+            await self._product.install(client)
+            await self._create(client, await self._prepare(client, 1))
+            began = time.monotonic()
+            self._product.start()
+            self._values[Reading("New install, until the first announcement", "s", 4)] = await self._wait(
+                began
+            )
+            self._product.start_standby()
+            await asyncio.sleep(self._bench.scaled(15))
+            await self._add_singly(client, "A new Service")
+            await self._idle()
+            await self._add_many(client)
+            await self._add_singly(client, "A new Service beside them")
+            await self._cut_power()
+        return self._values
+
+    async def _prepare(self, client: Client, count: int) -> list[str]:
+        """Creates the endpoints for some more Services, and returns their names."""
+        names = [f"web-{number}" for number in range(self._count, self._count + count)]
+        self._count += count
+        for name in names:
+            await create_slice(client, name, self._cluster.daemons)
+        return names
+
+    @staticmethod
+    async def _create(client: Client, names: list[str]) -> None:
+        spec = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "ports": [{"port": PORT}]}
+        for name in names:
+            item = {"metadata": {"name": name}, "spec": {**spec, "selector": {"app": name}}}
+            await client.create(SERVICES, item, "default")
+
+    async def _wait(self, began: float) -> float:
+        return await self._heard.wait(lambda: len(self._heard.senders) >= self._count, began)
+
+    def _sum_over_nodes(self, read: Callable[[int], float]) -> float:
+        return sum(map(read, chain(*self._product.nodes.values())))
+
+    def _count_requests(self, *verbs: str) -> int:
+        log = self._audit.read_text()
+        return sum(log.count(f'"verb":"{verb}"') for verb in verbs)
+
+    async def _add_singly(self, client: Client, text: str) -> None:
+        times, before = [], self._sum_over_nodes(cpu_s)
+        for _ in range(self._bench.scaled(SINGLES)):
+            names = await self._prepare(client, 1)
+            await asyncio.sleep(PAUSE_S)
+            self._heard.catch_up()
+            began = time.monotonic()
+            await self._create(client, names)
+            times.append(await self._wait(began))
+        await asyncio.sleep(PAUSE_S)
+        spent_s = self._sum_over_nodes(cpu_s) - before
+        self._values[Reading(f"{text}, until its announcement", "s", 4, PROBE_S)] = median(times)
+        self._values[Reading(f"{text}, CPU time of all nodes", "s", 3)] = spent_s / len(times)
+
+    async def _idle(self) -> None:
+        await asyncio.sleep(self._bench.scaled(10))
+        seconds, verbs = self._bench.scaled(IDLE_S), ("get", "list", "watch")
+        spent_s, reads = self._sum_over_nodes(cpu_s), self._count_requests(*verbs)
+        await asyncio.sleep(seconds)
+        leader, *standbys = map(memory_bytes, self._product.controllers)
+        self._values |= {
+            Reading("An idle node, memory", "B", 1.5): self._sum_over_nodes(memory_bytes) / NODES,
+            Reading("An idle node, CPU", "%", 2): (self._sum_over_nodes(cpu_s) - spent_s) / NODES / seconds,
+            Reading("The controller, memory", "B", 1.1): leader,
+            **{Reading("Its standby, memory", "B"): size for size in standbys},
+            Reading("Idle API reads per minute", ""): (self._count_requests(*verbs) - reads) * 60 / seconds,
+        }
+
+    async def _add_many(self, client: Client) -> None:
+        names, verbs = await self._prepare(client, self._bench.scaled(MANY)), ("create", "update", "patch")
+        before, began = self._count_requests(*verbs), time.monotonic()
+        await asyncio.gather(*(self._create(client, names[start::4]) for start in range(4)))
+        self._values[Reading("Many Services at once", "s", 1)] = await self._wait(began)
+        writes = before
+        while (latest := self._count_requests(*verbs)) > writes + 12:  # until only a Lease is renewed
+            writes = latest
+            await asyncio.sleep(6)
+        self._values[Reading("Many Services at once, API writes", "", 1)] = latest - before - len(names)
+
+    async def _cut_power(self) -> None:
+        name, pids = self._product.nodes.popitem()
+        hardware = self._cluster.ip(name, "link", "show", UPLINK)[0]["address"]
+        self._heard.catch_up()
+        began, senders = time.monotonic(), self._heard.senders.values()
+        await asyncio.to_thread(self._cluster.lab.cut, name)
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
+        reading = Reading("A power failure, until the last address has moved", "s", 1)
+        self._values[reading] = await self._heard.wait(lambda: hardware not in senders, began)
+
+
+def _measure_product(bench: Bench, kind: type[LoadBalancer]) -> dict[Reading, float]:
+    bench.progress(kind.__name__)
+    (folder := bench.directory / kind.__name__).mkdir()
+    (folder / "audit.json").write_text(json.dumps(_AUDIT_POLICY))
+    flags = ("--audit-policy-file=audit.json", "--audit-log-path=audit.log")
+    with ExitStack() as stack:
+        kubeconfig = stack.enter_context(ApiServer(folder, flags=flags)).kubeconfig
+        cluster = stack.enter_context(AnnouncingCluster(folder, kubeconfig, NODES, "lan"))
+        for number, name in enumerate(cluster.daemons, 1):
+            cluster.ip(name, "address", "add", f"198.18.15.{number}/20", "dev", UPLINK)
+        run = _Run(bench, cluster, kind(stack, cluster, kubeconfig), folder / "audit.log")
+        return cluster.administer(run.measure)
+
+
+def measure(bench: Bench) -> list[Table]:
+    """Measures weaveipam, and MetalLB if its binaries are supplied. Raises FailedError or OSError."""
+    if missing := {*PROGRAMS} - find_programs(os.environ).keys():
+        raise FailedError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
+    if why := why_unavailable():
+        raise FailedError(why)
+    ours = _measure_product(bench, Weaveipam)
+    theirs = _measure_product(bench, MetalLB) if all(map(find_supplied, metallb.BINARIES)) else {}
+    rows = []
+    for reading, value in ours.items():
+        other = theirs.get(reading)
+        bar = reading.factor * other + reading.allowance if reading.factor and other else None
+        rows.append(Row(text=reading.text, unit=reading.unit, values=[value, other], bar=[bar, None]))
+    text = (
+        f"Each product runs with its defaults on {NODES} nodes in layer 2 mode, against a real API server and"
+        f" without kube-proxy. Many Services are {bench.scaled(MANY)}. An announcement is the first"
+        f" gratuitous ARP packet, before which weaveipam probes {PROBE_S * 1000:.0f} ms for a duplicate IP."
+        " Memory is RSS."
+    )
+    return [Table(title=TITLE, text=text, columns=["weaveipam", "MetalLB"], rows=rows)]

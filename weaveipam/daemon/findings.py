@@ -30,6 +30,8 @@ class Finding(NamedTuple):
     causes: tuple[Reference, ...] = ()
     """The findings that would explain this one."""
     subject: str = ""
+    symptoms: tuple[str, ...] = ()
+    """The kinds of the findings that this one replaces. The metrics still count them, for the alerts."""
 
     @property
     def detail(self) -> str:

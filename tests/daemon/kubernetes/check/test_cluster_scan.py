@@ -35,7 +35,7 @@ from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
-from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, read_restarting
+from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX, NO_POD_S, get_node, read_restarting
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -496,6 +496,8 @@ NO_PLUGIN = f'{SETUP}plugin type="weaveipam-veth" failed (add): failed to find p
 
 async def wait_for_sandbox(site: Site, name: str, *events: tuple[str, str], node: str = "a") -> None:
     """Creates a pod without an address, and its kubelet's events, which are one second apart."""
+    if await get_node(site.admin, node) is None:
+        await set_node(site.admin, node)
     await set_pod(site.admin, name, node, CREATING)
     pod = await site.admin.get(PODS, f"{name}-{node}", NAMESPACE)
     about = {"kind": "Pod", **{key: pod["metadata"][key] for key in ("namespace", "name", "uid")}}
@@ -535,6 +537,8 @@ async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
     assert found.cause.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}")
     assert "cniBinDir" in found.cure
     assert [] == [*sandboxes.findings(stuck, {"a"}, NAMESPACE)]
+    (crashed,) = sandboxes.with_symptoms([found._replace(kind="no-answer")], stuck)
+    assert (sandboxes.POD_STUCK,) == crashed.symptoms
 
 
 async def test_a_new_or_rebooted_node_has_no_stuck_pods(site: Site) -> None:
@@ -551,6 +555,8 @@ async def test_a_new_or_rebooted_node_has_no_stuck_pods(site: Site) -> None:
     await set_pod(site.admin, DAEMON_SET, "a", RUNNING)
     await set_node(site.admin, "a")
     await stuck_pods(site, "failing")
+    await set_node(site.admin, "a", "Unknown")
+    await stuck_pods(site)
 
 
 @pytest.mark.parametrize(

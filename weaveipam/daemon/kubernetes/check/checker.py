@@ -151,7 +151,7 @@ class Checker:
 
     async def _count(self) -> None:
         if await self._is_reporter():
-            kinds = [finding.kind for finding in await self._scan()]
+            kinds = [kind for finding in await self._scan() for kind in (finding.kind, *finding.symptoms)]
             self._counts = {kind: kinds.count(kind) for kind in KINDS}
         else:
             self._counts = None

@@ -133,7 +133,10 @@ async def scan_cluster(
     explained_nodes = {name for finding in node_findings for name in finding.nodes}
     return [
         *_failure_findings(failures, namespace),
-        *_add_pending_removals([*node_findings, *_earlier_identity_findings(members)], members),
+        *_add_pending_removals(
+            [*sandboxes.with_symptoms(node_findings, stuck.result()), *_earlier_identity_findings(members)],
+            members,
+        ),
         *sandboxes.findings(stuck.result(), explained_nodes, namespace),
         *services.findings(controller.result(), balanced.result().pending, namespace),
         *balanced.result().warnings,

@@ -105,7 +105,7 @@ async def read_stuck(client: Client, daemons: Object | None, failing_s: float = 
 
 def _current_events(events: Sequence[_Event], node: NodeState) -> Sequence[_Event]:
     """Returns a pod's events without those that are outdated, or expected while the node's daemon starts."""
-    if node.pod.phase is Phase.STARTING:
+    if node.pod.phase is Phase.STARTING or node.host not in {Host.RUNNING, Host.UNKNOWN}:
         return ()
     if node.host is Host.RUNNING and not node.is_ready:
         return events
@@ -161,6 +161,12 @@ def findings(
         cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
         causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
         yield Finding(POD_STUCK, _advise(pods[0].message, nodes[0], namespace), cause, nodes, causes=causes)
+
+
+def with_symptoms(causes: Sequence[Finding], stuck: Sequence[StuckPod]) -> list[Finding]:
+    """Marks the findings about nodes that have stuck pods, which `findings` omits."""
+    nodes = {pod.node for pod in stuck}
+    return [it if nodes.isdisjoint(it.nodes) else it._replace(symptoms=(POD_STUCK,)) for it in causes]
 
 
 def _advise(message: str, node: str, namespace: str) -> str:

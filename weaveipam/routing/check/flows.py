@@ -32,6 +32,7 @@ _GAP_S = 0.01
 """Seconds between the packets of two sources, because a kernel sends at most 50 ICMP errors in a burst."""
 _RESPONSE_BYTES = 128
 _ATTACH_FILTER = 26
+_PROTOCOL_OFFSETS = {4: 9, 6: 6}
 
 _Key: TypeAlias = tuple[int, bytes, bytes, int]
 """The protocol, source, target and source port of a flow."""
@@ -166,8 +167,12 @@ def _listen(stack: ExitStack, number: int, addresses: Collection[Address]) -> so
     listener = stack.enter_context(
         socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(version.ethertype))
     )
-    # Classic BPF: load four bytes, accept the packet if they equal an ending, and otherwise reject it.
-    steps = [(0x20, 0, 0, version.header.size - 4)]
+    # Classic BPF. A tunnel address also gets the replies of Services, which would overflow the socket, so
+    # first reject everything except ICMP and packets from `TCP_PORT`.
+    steps = [(0x30, 0, 0, _PROTOCOL_OFFSETS[number]), (0x15, 3, 0, ECHO_FORMATS[number].protocol)]
+    steps += (0x28, 0, 0, version.header.size), (0x15, 1, 0, TCP_PORT), (0x06, 0, 0, 0)
+    # Then load four bytes, accept the packet if they equal an ending, and otherwise reject it.
+    steps.append((0x20, 0, 0, version.header.size - 4))
     for ending in (int(address) & 0xFFFFFFFF for address in addresses if address.version == number):
         steps += (0x15, 0, 1, ending), (0x06, 0, 0, _RESPONSE_BYTES)
     steps.append((0x06, 0, 0, 0))

@@ -180,9 +180,7 @@ def test_a_dead_pod_network_pages_within_three_minutes(tmp_path: Path, program: 
             assert [] == pages()
 
             rule = f"-I INPUT -p udp --dport {RoutesConfig().port} -j DROP"
-            subprocess.run(
-                ["ip", "netns", "exec", host, "iptables", "-t", "mangle", *rule.split()], check=True
-            )
+            subprocess.run(["ip", "netns", "exec", host, "iptables", *rule.split()], check=True)
             began = time.monotonic()
             assert "firewall-drops-tunnel" in {it["kind"] for it in daemon.ask("GET", "/v1/check")}
             config.write_text(f'{config.read_text()}acknowledged_findings = ["firewall-drops-tunnel"]\n')

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import socket
+import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
 from ipaddress import ip_network
 from pathlib import Path
 
@@ -16,6 +20,7 @@ from support.management import until
 from support.situations.base import DUAL, ONE_SEGMENT, check, pods_reach_each_other, run, sysctl
 from support.situations.checks import INNER_PROTOCOL, default_deny, on_the_way, restarted
 from weaveipam.client.sync_transport import Transport
+from weaveipam.routing.check.forward_watch import SYNS_MIN, TABLE
 from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.transit import Sources
 from weaveipam.routing.owners import read
@@ -119,6 +124,31 @@ def test_a_node_that_does_not_forward_loses_packets(cluster: RoutedCluster) -> N
         until(lambda: "b (IPv4)" in losses(cluster, "a"), NOTICE_S)
 
     until(lambda: not check(cluster), NOTICE_S)
+
+
+@pytest.mark.slow
+def test_a_forward_chain_is_an_outage_only_if_it_drops_connections(cluster: RoutedCluster) -> None:
+    """A firewall that admits the port in use is only a warning, until pods connect to another port."""
+    client, server = cluster.add_pod("a"), cluster.add_pod("b")
+
+    def nft(command: str) -> str:
+        return within(cluster.namespace("b"), lambda: subprocess.check_output(["nft", command], text=True))
+
+    def kinds_after(port: int) -> set[str]:
+        for address in server.addresses * SYNS_MIN:
+            connect = partial(socket.create_connection, (address.partition("/")[0], port), 0.05)
+            with suppress(OSError):
+                within(Path(client.attachment.netns).name, connect)
+        return {problem["kind"] for problem in cluster.daemons["b"].ask("GET", "/v1/check")}
+
+    nft("table inet w { chain f { type filter hook forward priority 0; policy drop; th dport 7 accept; }; }")
+    try:
+        assert {"firewall-drops-pods"} == kinds_after(7) == kinds_after(7)
+        until(lambda: {"firewall-drops-pods", "packets-lost"} == kinds_after(8))
+    finally:
+        nft("delete table inet w")
+    assert not kinds_after(8)
+    assert TABLE not in nft("list tables")
 
 
 @pytest.mark.nightly

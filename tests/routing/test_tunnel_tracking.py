@@ -39,6 +39,9 @@ IPTABLES = {
     "-A INPUT -m conntrack --ctorigdstport 6785 -j ACCEPT": True,
     "-t mangle -A OUTPUT -j CONNMARK --restore-mark": True,
     "-t nat -A OUTPUT -d 172.30.0.2 -j DNAT --to 172.30.1.2": True,
+    "-t nat -A POSTROUTING -o wg0 -j MASQUERADE": True,
+    "-t nat -A POSTROUTING -s 172.16.0.0/12 -j SNAT --to 192.0.2.1": True,
+    "-t nat -A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE": False,
     "-A INPUT -m conntrack --ctstate NEW,UNTRACKED -j ACCEPT": False,
     "-A INPUT -m state --state ESTABLISHED,RELATED -j ACCEPT": False,
     "-A INPUT -p tcp -m conntrack --ctstate NEW -j ACCEPT": False,
@@ -135,7 +138,7 @@ def test_stateful_iptables_rules(host: str, program: str) -> None:
     run(host, f"{program} -N KUBE-SERVICES")
     for rule, expected in IPTABLES.items():
         run(host, f"{program} {rule}")
-        assert bool(within(host, lambda: find_stateful_chain(4, 6785))) == expected, rule
+        assert bool(within(host, lambda: find_stateful_chain(TUNNEL.node, 6785))) == expected, rule
         run(host, f"{program} {rule.replace('-A ', '-D ')}")
 
 
@@ -144,4 +147,4 @@ def test_stateful_nftables_rules(host: str) -> None:
     run(host, FIREWALL)
     for rule, expected in NFTABLES.items():
         run(host, f"nft 'flush table inet wall; add rule inet wall in {rule}'")
-        assert bool(within(host, lambda: find_stateful_chain(4, 6785))) == expected, rule
+        assert bool(within(host, lambda: find_stateful_chain(TUNNEL.node, 6785))) == expected, rule

@@ -8,17 +8,18 @@ from pathlib import Path
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing import pod_routes
+from weaveipam.routing import pod_routes, tunnel_tracking
+from weaveipam.routing.check import forward_watch
 from weaveipam.routing.firewall import remove_rules
 from weaveipam.routing.iptables import IptablesError
 from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.nft_netlink import INET, delete_table
 from weaveipam.routing.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.services.addresses import remove_all
 from weaveipam.routing.services.responder import remove_responder
 from weaveipam.routing.state import mark_removed
 from weaveipam.routing.tunnel import delete_device
 from weaveipam.routing.tunnel_addresses import key_of
-from weaveipam.routing.tunnel_tracking import TABLE, remove_exemption
 
 
 def undo(config: RoutesConfig) -> Iterator[str]:
@@ -52,8 +53,9 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
             yield "removed the tunnel"
         yield from remove_all(netlink)
         yield from remove_responder(netlink)
-    if remove_exemption():
-        yield f"removed the nftables table {TABLE}"
+    for table in (tunnel_tracking.TABLE, forward_watch.TABLE):
+        if delete_table(INET, table):
+            yield f"removed the nftables table {table}"
     try:
         if names := remove_rules():
             yield f"removed the iptables chains {', '.join(sorted(set(names)))}"

@@ -44,7 +44,7 @@ ETHER_PROTOCOL, MARK, IP_FAMILY, IP_PROTOCOL, PACKET_TYPE = (
 ROUTED_DEVICE = _expression("fib", {1: _REGISTER, 2: 2, 3: 0x6})
 """The name of the device to which the destination and mark are routed. Empty for local delivery."""
 DROP, ACCEPT = (_expression("immediate", {1: _VERDICT, 2: {2: {1: code}}}) for code in (0, 1))
-NOTRACK = _expression("notrack", {})
+NOTRACK, COUNTER = _expression("notrack", {}), _expression("counter", {})
 
 
 def masked(value: Value, mask: bytes) -> Rule:

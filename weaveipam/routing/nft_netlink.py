@@ -120,6 +120,16 @@ def generation() -> int | None:
     return None
 
 
+def delete_table(family: int, name: str) -> bool:
+    """Deletes a table, and returns whether it existed."""
+    with suppress(OSError), Connection() as connection:
+        # Look first, because a failed transaction blocks those of other programs for milliseconds.
+        (_,) = connection.request(GET_TABLE, family, {1: name})
+        connection.commit([Change(DELETE_TABLE, family, {1: name})])
+        return True
+    return False
+
+
 def items(nested: bytes) -> Iterator[dict[int, bytes]]:
     """Yields the attributes of each item in a nested list attribute."""
     start = 0

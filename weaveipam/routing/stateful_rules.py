@@ -15,11 +15,13 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_network
 from itertools import pairwise
 
 from weaveipam.routing import nft_netlink as nft
-from weaveipam.routing.check.nftables_rules import FAMILIES, Expression, data, number, text
+from weaveipam.routing.check.nftables_rules import FAMILIES, Expression, data, loads_source, number, text
 from weaveipam.routing.iptables import Iptables, IptablesError, in_use, legacy_tables
+from weaveipam.routing.model import Address
 from weaveipam.routing.netlink import attributes
 
 _UNRELATED = ("KUBE-", "kube-proxy", "WEAVEIPAM-", "weaveipam", "FORWARD")
@@ -34,32 +36,34 @@ _XT_STATE_OPTIONS = 0x2001
 """The options `--ctstate` and `--state`."""
 
 
-def find_stateful_chain(version: int, port: int) -> str | None:
+def find_stateful_chain(node: Address, port: int) -> str | None:
     """
     Returns a description of a chain that may treat untracked packets to a UDP port differently, or None.
+
+    `node` is the tunnel's source address. NAT counts too, because it skips untracked packets.
 
     Raises:
         OSError, IptablesError: the rules cannot be read, or have changed while they were being read.
     """
-    return next(_nftables_chains(version, port), None) or next(_legacy_chains(version, port), None)
+    return next(_nftables_chains(node, port), None) or next(_legacy_chains(node, port), None)
 
 
-def _nftables_chains(version: int, port: int) -> Iterator[str]:
+def _nftables_chains(node: Address, port: int) -> Iterator[str]:
     """Yields the stateful chains in nftables, which include those of `iptables-nft`."""
     with nft.Connection() as connection:
         for family, values in [*connection.request(nft.GET_TABLE, 0, {}, nft.DUMP)]:
             table = text(values[1])
-            if family not in {nft.INET, FAMILIES[version]} or table.startswith(_UNRELATED):
+            if family not in {nft.INET, FAMILIES[node.version]} or table.startswith(_UNRELATED):
                 continue
             scopes = [{1: table}]
             if table == "nat":  # kube-proxy can have 100,000 rules here
-                scopes = [{1: table, 2: name} for name in ("OUTPUT", "output")]
+                scopes = [{1: table, 2: name} for name in ("OUTPUT", "output", "POSTROUTING", "postrouting")]
             dumps = (connection.request(nft.GET_RULE, family, scope, nft.DUMP) for scope in scopes)
             for rule in (rule for dump in dumps for _, rule in dump):
                 if not (chain := text(rule[2])).startswith(_UNRELATED):
                     parts = nft.items(rule.get(4, b""))
                     expressions = [Expression(text(it[1]), attributes(it.get(2, b""), 0)) for it in parts]
-                    if _is_stateful(expressions, port, partial(_look_up_state, family, table)):
+                    if _is_stateful(expressions, node, port, partial(_look_up_state, family, table)):
                         yield f"chain {chain} of table {table}"
 
 
@@ -72,11 +76,34 @@ def _look_up_state(family: int, table: str, name: str, state: int) -> bytes | No
     return None
 
 
-def _is_stateful(rule: Sequence[Expression], port: int, look_up: Callable[[str, int], bytes | None]) -> bool:
+def _is_stateful(
+    rule: Sequence[Expression], node: Address, port: int, look_up: Callable[[str, int], bytes | None]
+) -> bool:
     padded = [*rule, Expression("", {}), Expression("", {})]
     if any(_is_unrelated(*pair, port) for pair in pairwise(padded)):
         return False
+    if any(map(_is_snat, rule)):
+        return not any(_excludes_source(padded[start:], node) for start in range(len(rule)))
     return any(_needs_conntrack(padded[start:], look_up) for start in range(len(rule)))
+
+
+def _is_snat(expression: Expression) -> bool:
+    name, values = expression
+    if name == "target":
+        return text(values[1]) in {"MASQUERADE", "SNAT"}
+    return name == "masq" or (name == "nat" and number(values[1]) == 0)
+
+
+def _excludes_source(rest: Sequence[Expression], node: Address) -> bool:
+    """Returns whether the expressions begin by requiring a source prefix that lacks `node`."""
+    first, second, third = rest[:3]
+    is_masked = second.name == "bitwise"
+    comparison = third if is_masked else second
+    if not loads_source(first, node.version) or comparison.name != "cmp" or number(comparison.values[2]):
+        return False
+    prefix = data(comparison.values[3])
+    mask = int.from_bytes(data(second.values[4])) if is_masked else -1
+    return int.from_bytes(node.packed[: len(prefix)]) & mask != int.from_bytes(prefix)
 
 
 def _is_unrelated(first: Expression, second: Expression, port: int) -> bool:
@@ -125,26 +152,28 @@ def _extension_needs_conntrack(values: Mapping[int, bytes]) -> bool:
     return name.lower().startswith("conn") or name in {"state", "DNAT"}
 
 
-def _legacy_chains(version: int, port: int) -> Iterator[str]:
+def _legacy_chains(node: Address, port: int) -> Iterator[str]:
     """Yields the stateful chains of `iptables-legacy`."""
     for iptables in in_use():
         if iptables == Iptables("nft"):
             continue
-        for table, *chain in (("filter",), ("mangle",), ("nat", "OUTPUT")):
-            if table not in legacy_tables(version):
+        for table, *chain in (("filter",), ("mangle",), ("nat", "OUTPUT"), ("nat", "POSTROUTING")):
+            if table not in legacy_tables(node.version):
                 continue
-            listing = iptables.run(version, ["-t", table, "-S", *chain])
+            listing = iptables.run(node.version, ["-t", table, "-S", *chain])
             if listing is None:
                 raise IptablesError(f"cannot list the iptables table {table}")
             for name, rule in re.findall(r"^-A (\S+)( .*)", listing, re.MULTILINE):
-                if not name.startswith(_UNRELATED) and _is_stateful_text(rule, port):
+                if not name.startswith(_UNRELATED) and _is_stateful_text(rule, node, port):
                     yield f"chain {name} of table {table}"
 
 
-def _is_stateful_text(rule: str, port: int) -> bool:
+def _is_stateful_text(rule: str, node: Address, port: int) -> bool:
     rule = re.sub(r'"(\\.|[^"\\])*"', "", rule)  # comments
     if re.search(rf"(?<!!) (-p (?!udp|17)|--dport (?!{port} )\d+ |-j KUBE-)", rule):
         return False
+    if re.search(" -j (MASQUERADE|SNAT)", rule):
+        return all(node in ip_network(source) for source in re.findall(r"(?<!!) -s (\S+/\d+) ", rule))
     states = re.findall(r" --(?:ct)?state (\S+)", rule)
     return any(("NEW" in names) != ("UNTRACKED" in names) for names in states) or bool(
         re.search(r" (--ct(?!state)|-m conn(?!track)|-j CONN|-j DNAT)", rule)

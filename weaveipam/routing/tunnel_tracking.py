@@ -12,7 +12,6 @@ import math
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import suppress
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing import nft_netlink as nft
@@ -59,7 +58,7 @@ class TunnelTracking:
     def reconcile(self, tunnel: TunnelPlan | None, now: float) -> None:
         """Installs, renews or removes the exemption. `tunnel` is None if the host has no tunnel."""
         if tunnel is None:
-            remove_exemption()
+            nft.delete_table(nft.INET, TABLE)
             return
         try:
             why = self._why_tracked(tunnel)
@@ -72,7 +71,7 @@ class TunnelTracking:
         if why is None:
             self._log.update("tracking", Report.info("tunnel-untracked", port=tunnel.port))
         else:
-            remove_exemption()
+            nft.delete_table(nft.INET, TABLE)
             self._log.update("tracking", Report.info("tunnel-tracked", why=why))
 
     def _why_tracked(self, tunnel: TunnelPlan) -> str | None:
@@ -82,7 +81,7 @@ class TunnelTracking:
             return "this node is behind NAT, which its own rules may perform"
         current = tunnel, rules_generation()
         if current != self._judged or current[1] is None:
-            self._stateful_chain = find_stateful_chain(tunnel.node.version, tunnel.port)
+            self._stateful_chain = find_stateful_chain(tunnel.node, tunnel.port)
             self._judged = current
         return self._stateful_chain and f"a rule in {self._stateful_chain} may depend on conntrack"
 
@@ -92,16 +91,6 @@ class TunnelTracking:
             if tunnel != self._installed or now >= self._renew_at or len(rules) != len(_CHAINS):
                 connection.commit([_CREATE, _DELETE, _CREATE, *_contents(tunnel, self._lease_s)])
                 self._installed, self._renew_at = tunnel, now + self._lease_s / 2
-
-
-def remove_exemption() -> bool:
-    """Removes the table, and returns whether it existed."""
-    with suppress(OSError), nft.Connection() as connection:
-        # Look first, because a failed transaction blocks those of other programs for milliseconds.
-        (_,) = connection.request(nft.GET_TABLE, nft.INET, {1: TABLE})
-        connection.commit([_DELETE])
-        return True
-    return False
 
 
 def _contents(tunnel: TunnelPlan, lease_s: float) -> Iterator[nft.Change]:

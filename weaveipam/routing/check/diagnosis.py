@@ -260,7 +260,7 @@ def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 
 def _insiders(facts: Facts) -> frozenset[Prefix]:
-    return frozenset((*facts.prefixes, *map(ip_network, facts.nodes)))
+    return frozenset((*facts.prefixes, *(ip_network(node.packed) for node in facts.nodes)))
 
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:

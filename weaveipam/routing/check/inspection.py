@@ -28,6 +28,7 @@ from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
+from weaveipam.routing.check.forward_watch import ForwardWatch
 from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.local_policy import local_policy_findings
 from weaveipam.routing.check.nftables import Nftables
@@ -85,6 +86,7 @@ class HostInspector:
         self._others = others
         self._choices = choices
         self._nftables = Nftables()
+        self._forwarding = ForwardWatch()
         sources = Sources()
         self._prober = Prober(RoutesClient(config.socket), sources)
         self._monitor = PathMonitor(sources)
@@ -177,6 +179,8 @@ class HostInspector:
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
         reports = [*diagnose(facts), *self._others()]
+        may_drop = any(report.event == "firewall-drops-pods" for report in reports)
+        reports += self._forwarding.findings(routed.prefixes if may_drop else ())
         reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
         reports += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
         if self._config.monitor_paths:

@@ -10,9 +10,11 @@ import pytest
 
 from ring.ring import Peer
 from support.failover import Segment
-from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
-from weaveipam.core.protocol.requests.status import MemberList, MemberView
+from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, NodeProfile, decode_profile, encode_profile
+from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
+from weaveipam.daemon.kubernetes.services.election_state import FIRST_REPORT_TIMEOUT_S, ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
 from weaveipam.routing.services.loop import WAIT_S
 
@@ -53,6 +55,18 @@ def test_only_a_majority_abandons_a_member(alive: int, seconds: float, names: se
     others = [replace(dead, peer=Peer(f"n{number}", 1), state=MemberState.ALIVE) for number in range(alive)]
 
     assert members_of(dead, *others).abandoned == names
+
+
+def test_a_late_first_report_does_not_exclude_a_control_plane_node() -> None:
+    """A restarted daemon keeps ignoring the exclusion label, so the others wait for its `routes` process."""
+    me = MemberView(Peer("a", 1), Endpoint("10.0.0.1", 6783), MemberState.ALIVE, 0, 0, is_self=True)
+    members = MemberList((replace(me, profile=encode_profile(NodeProfile(ignores_label=True), 1000)),))
+    inputs = Inputs({}, members, ServicePools((), ((EXCLUDED, ""),)))
+
+    profile = decode_profile(ElectionState("a", {}, 0).step(inputs, FIRST_REPORT_TIMEOUT_S).profile or b"")
+
+    assert profile is not None
+    assert (False, False) == (profile.is_running, profile.is_excluded)
 
 
 def test_a_member_that_gossip_does_not_know_is_ignored() -> None:

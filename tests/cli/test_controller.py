@@ -28,7 +28,6 @@ from support.manager import until as until_true
 from support.patience import PATIENCE_S
 from weaveipam.controller import main
 from weaveipam.controller.leader_election import LEASE_S, RETRY_S
-from weaveipam.controller.main import LEASE
 from weaveipam.controller.manager import in_background
 from weaveipam.controller.nodes.controller import CHECK_S, register
 from weaveipam.controller.pools.deletion import POOLS
@@ -48,7 +47,7 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
-from weaveipam.kube.discovery import REGISTERED
+from weaveipam.kube.discovery import LEASE, REGISTERED
 
 MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 

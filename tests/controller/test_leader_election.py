@@ -19,6 +19,7 @@ from support.manager import until
 from support.patience import PATIENCE_S
 from weaveipam.controller.leader_election import (
     ATTEMPT_S,
+    FOUNDER_POLL_S,
     LEASE_S,
     RENEW_S,
     RETRY_S,
@@ -28,7 +29,8 @@ from weaveipam.controller.leader_election import (
 from weaveipam.controller.log import Log
 from weaveipam.controller.manager import in_background
 from weaveipam.kube.access import Access, from_kubeconfig
-from weaveipam.kube.client import LEASES, Client
+from weaveipam.kube.client import CONFIG_MAPS, LEASES, NAMESPACES, Client
+from weaveipam.kube.discovery import LEASE, OBJECT, Discovery
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
 FREE = {"spec": {"holderIdentity": ""}}
@@ -129,6 +131,37 @@ async def test_a_lost_lease_gives_no_second_leader(
         await until(lambda: not first.leads)
         clock.advance(LEASE_S - RENEW_S + 1)
         await until(lambda: second.leads)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("history", ["unused", "deleted", "emptied", "standalone"])
+async def test_only_an_unused_lease_is_taken_immediately(
+    api_server: ApiServer, clock: AdvancingClock, history: str
+) -> None:
+    """A candidate skips the wait only if the Lease is exactly as the founder of its cluster has seen it."""
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as client, AsyncExitStack() as stack:
+        await client.create(NAMESPACES, {"metadata": {"name": history}})
+        await client.create(LEASES, {"metadata": {"name": LEASE}}, history)
+        await client.create(CONFIG_MAPS, {"metadata": {"name": OBJECT}}, history)
+        discovery = Discovery(client, history)
+        entry = {"founder": "a#1", "lease": await discovery.read_unheld_lease()}
+        if history == "deleted":
+            await client.delete(LEASES, LEASE, history)
+        if history == "emptied":
+            for holder in ("another", None):
+                await client.patch(LEASES, LEASE, {"spec": {"holderIdentity": holder}}, history)
+        shared = None if history == "standalone" else discovery
+        election = LeaderElection(client, history, LEASE, "a", Log(lambda _report: None), clock, shared)
+        stack.enter_context(clock.stopped())
+        await stack.enter_async_context(in_background(election.run(forever)))
+        await until(lambda: clock.timers)
+        has_led_early = election.leads
+
+        await client.patch(CONFIG_MAPS, OBJECT, {"data": entry}, history)
+        clock.advance(2 * (FOUNDER_POLL_S if shared else RETRY_S))
+        await until(lambda: clock.timers)
+
+        assert (False, history == "unused") == (has_led_early, election.leads)
 
 
 async def forever() -> None:

@@ -6,8 +6,13 @@ duration that the holder specified. Clocks may therefore be skewed, as long as t
 rate.
 
 Unlike in client-go, an empty Lease is not immediately free, because it may have been deleted or replaced
-without the leader having noticed yet. The Lease is only free immediately if a leader has stopped and has
-explicitly set the holder to an empty string.
+without the leader having noticed yet. The Lease is free immediately in only two cases:
+
+- A leader has stopped, and has explicitly set the holder to an empty string.
+- The Lease is *unused*: it still has the version that the founder recorded before it formed the daemons'
+  cluster, so no controller has acquired or renewed it since that cluster has existed. Any write or deletion
+  ends this proof. A controller may also have led before the formation, so a candidate that has seen any other
+  version does not rely on the proof.
 """
 
 from __future__ import annotations
@@ -31,6 +36,7 @@ from weaveipam.kube.client import (
     NotFoundError,
     Object,
 )
+from weaveipam.kube.discovery import Discovery, unheld_version
 from weaveipam.system.clock import Clock
 
 LEASE_S = 15
@@ -43,6 +49,8 @@ This is shorter than LEASE_S, so that a leader stops before another can take ove
 """
 RETRY_S = 2.0
 """Seconds between two attempts to renew or acquire the Lease."""
+FOUNDER_POLL_S = 0.25
+"""Replaces `RETRY_S` on a new installation, until the daemons have chosen their founder."""
 ATTEMPT_S = RENEW_S / 2
 """The timeout of one attempt, in seconds. If a request hangs, there is time to retry before the term ends."""
 RELEASE_S = 3.0
@@ -64,7 +72,7 @@ class LeaseRules:
         """The Lease's resource version and spec at the last attempt. `_seen_at` is when they last changed."""
         self._seen_at = 0.0
 
-    def spec(self, lease: Object, now: float, wall: datetime) -> Object | None:
+    def spec(self, lease: Object, now: float, wall: datetime, *, is_unused: bool = False) -> Object | None:
         """
         Returns the `spec` with which this candidate acquires or renews the Lease.
 
@@ -74,6 +82,7 @@ class LeaseRules:
             lease: The current Lease object.
             now: The monotonic time, in seconds.
             wall: The wall-clock time. It is only written for people who inspect the Lease.
+            is_unused: Whether there is proof that no controller has led.
         """
         spec = lease.get("spec") or {}
         # Only the resource version reveals that an empty Lease has had a holder since the last attempt.
@@ -82,7 +91,8 @@ class LeaseRules:
             self._seen, self._seen_at = seen, now
         self.holder = spec.get("holderIdentity") or ""
         duration_s = spec.get("leaseDurationSeconds", LEASE_S)
-        if spec.get("holderIdentity") not in {"", self.identity} and now < self._seen_at + duration_s:
+        is_free = is_unused or spec.get("holderIdentity") in {"", self.identity}
+        if not is_free and now < self._seen_at + duration_s:
             return None
         timestamp = wall.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         if self.holder == self.identity:
@@ -117,10 +127,19 @@ class LeaderElection:
         identity: This candidate's name, which must be unique among the candidates.
         log: Receives leader changes and failures.
         clock: The clock that times attempts and terms.
+        discovery: Reads the founder's record of the Lease. None if the candidates have standalone daemons,
+            because the formation of one daemon's cluster proves nothing about the other candidates.
     """
 
     def __init__(
-        self, client: Client, namespace: str, name: str, identity: str, log: Log, clock: Clock
+        self,
+        client: Client,
+        namespace: str,
+        name: str,
+        identity: str,
+        log: Log,
+        clock: Clock,
+        discovery: Discovery | None = None,
     ) -> None:
         self.rules = LeaseRules(identity)
         self.leads = False
@@ -134,6 +153,10 @@ class LeaderElection:
         self._name = name
         self._log = log
         self._clock = clock
+        self._discovery = discovery
+        self._first_version: str | None = None
+        """The `unheld_version` of the Lease when this candidate first read it."""
+        self._awaits_founder = False
 
     @property
     def silent_s(self) -> float:
@@ -156,7 +179,8 @@ class LeaderElection:
                 if self.rules.holder != logged_leader:
                     logged_leader = self.rules.holder
                     self._log.leads(leads=False, holder=logged_leader)
-                await self._clock.sleep(RETRY_S * random.uniform(1, 2))
+                pause_s = FOUNDER_POLL_S if self._awaits_founder else RETRY_S
+                await self._clock.sleep(pause_s * random.uniform(1, 2))
                 continue
             self.leads, logged_leader = True, self.rules.identity
             self._log.leads(leads=True, holder=self.rules.identity)
@@ -205,6 +229,7 @@ class LeaderElection:
 
     async def _try_acquire_or_renew(self) -> bool:
         """Tries to acquire or renew the Lease, and returns whether it succeeded."""
+        self._awaits_founder = False
         try:
             await self._client.access.log_in()
             async with asyncio.timeout(ATTEMPT_S):
@@ -226,11 +251,25 @@ class LeaderElection:
         lease = await self._client.ensure(LEASES, self._name, self._namespace, OWN_LABELS)
         if self.leads and term_of(lease) != self._term:
             raise _ExpiredError
-        spec = self.rules.spec(lease, self._clock.now(), self._clock.wall())
+        is_unused = await self._is_unused(lease)
+        spec = self.rules.spec(lease, self._clock.now(), self._clock.wall(), is_unused=is_unused)
         if spec is None:
             return False
         self._term = term_of(await self._client.update(LEASES, {**lease, "spec": spec}))
         return True
+
+    async def _is_unused(self, lease: Object) -> bool:
+        """Returns whether the Lease has been empty and unchanged since before the cluster was formed."""
+        version = unheld_version(lease)
+        if self._first_version is None:
+            self._first_version = version
+        if self._discovery is None or not version or version != self._first_version:
+            return False
+        with suppress(ApiError):  # without the proof, the candidate waits
+            if entry := await self._discovery.read_entry():
+                self._awaits_founder = not (entry.founder or entry.cluster)
+                return entry.lease == version
+        return False
 
     async def _read(self) -> Object | None:
         try:

@@ -62,9 +62,8 @@ from weaveipam.controller.webhook import server as webhook
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
+from weaveipam.kube.discovery import LEASE, Discovery
 from weaveipam.system.clock import Clock
-
-LEASE = "weaveipam-controller"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,7 +98,8 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
     identity = f"{socket.gethostname()}_{secrets.token_hex(4)}"
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(Client(settings.access))
-        election = LeaderElection(client, settings.namespace, LEASE, identity, log, clock)
+        discovery = None if settings.only_claims else Discovery(client, settings.namespace)
+        election = LeaderElection(client, settings.namespace, LEASE, identity, log, clock, discovery)
         new_manager = partial(
             Manager,
             client=client,

@@ -21,6 +21,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     DAEMON_SETS,
+    LEASES,
     Client,
     ConflictError,
     ForbiddenError,
@@ -43,6 +44,7 @@ The rest of the key is the Node's UID, and the value is the daemon's identity.
 """
 SERVICE = "weaveipam-peers"
 DAEMON_SET = "weaveipam"
+LEASE = "weaveipam-controller"
 
 SLICES = (
     Kind("endpointslices", "discovery.k8s.io", "v1"),
@@ -70,6 +72,8 @@ class Entry:
     """The ID of the cluster. Empty until it has formed."""
     ended: str = ""
     """The ID of the previous cluster, if all of its daemons are gone."""
+    lease: str = ""
+    """The `unheld_version` of the controller's Lease just before the cluster was formed."""
 
 
 class Discovery:
@@ -100,7 +104,12 @@ class Discovery:
         Returns None if the ConfigMap has been modified or deleted since `entry.version`, which must be the
         version that was last read or written.
         """
-        values = {"founder": entry.founder, "cluster": entry.cluster, "ended": entry.ended}
+        values = {
+            "founder": entry.founder,
+            "cluster": entry.cluster,
+            "ended": entry.ended,
+            "lease": entry.lease,
+        }
         data = {**(self._config_map.get("data") or {}), **values}
         changed = {**self._config_map, "data": {key: value for key, value in data.items() if value}}
         assert entry.version == changed["metadata"]["resourceVersion"]
@@ -109,6 +118,13 @@ class Discovery:
         except (ConflictError, NotFoundError):
             return None
         return entry_of(self._config_map)
+
+    async def read_unheld_lease(self) -> str:
+        """Returns the `unheld_version` of the controller's Lease, or "" if it is missing or forbidden."""
+        try:
+            return unheld_version(await self._client.get(LEASES, LEASE, self._namespace))
+        except (ForbiddenError, NotFoundError):
+            return ""
 
     async def list_agents(self, own_endpoint: Endpoint) -> tuple[Agent, ...]:
         """
@@ -162,7 +178,13 @@ def entry_of(config_map: Object) -> Entry:
         str(data.get("founder", "")).strip(),
         str(data.get("cluster", "")).strip(),
         str(data.get("ended", "")).strip(),
+        str(data.get("lease", "")).strip(),
     )
+
+
+def unheld_version(lease: Object) -> str:
+    """Returns the UID and resource version of a Lease without a spec, or an empty string if it has one."""
+    return "" if lease.get("spec") else "{uid}/{resourceVersion}".format_map(lease["metadata"])
 
 
 def agents_of(slices: Iterable[Mapping[str, Any]], own_endpoint: Endpoint) -> tuple[Agent, ...]:

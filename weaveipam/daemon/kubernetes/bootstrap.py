@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -117,6 +118,8 @@ class Bootstrap:
             case CountAgents():
                 formation.agents_counted(await discovery.count_agents())
             case WriteEntry(entry):
+                if not (entry.cluster or entry.ended):
+                    entry = replace(entry, lease=await discovery.read_unheld_lease())
                 formation.entry_written(await discovery.write_entry(entry))
             case FormCluster():
                 self._report(Report.info("forms-cluster", founder=str(node.peer)))

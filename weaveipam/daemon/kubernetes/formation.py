@@ -2,11 +2,13 @@
 Ensures that the daemons in a Kubernetes cluster form exactly one weaveipam cluster.
 
 This module only plans the steps, and `bootstrap` performs them. The daemons coordinate through the ConfigMap
-`weaveipam-cluster`, whose data is called the *entry*. The entry starts empty and has up to three keys:
+`weaveipam-cluster`, whose data is called the *entry*. The entry starts empty and has up to four keys:
 
 - `founder`: the identity of the daemon that may form the cluster, as `NAME#INCARNATION`.
 - `cluster`: the ID of the cluster, once it has been formed.
 - `ended`: the ID of the previous cluster, if `weaveipam controller` found that all its nodes were deleted.
+- `lease`: the version of the controller's Lease, if it was empty when the founder was chosen. It lets the
+  first controller lead immediately (see `weaveipam.controller.leader_election`).
 
 Why there is only one cluster
 -----------------------------
@@ -55,6 +57,7 @@ RBAC permissions, all in the daemons' namespace
 - `update` on that ConfigMap, to write the founder and the cluster ID. The daemons have no `create`
   permission, so a missing ConfigMap stays missing.
 - `get` on the DaemonSet `weaveipam`, for the number of daemons.
+- `get` on the Lease `weaveipam-controller`, for the key `lease`.
 - `list` on EndpointSlices, for the addresses of the other daemons (see `weaveipam.kube.discovery`).
 """
 

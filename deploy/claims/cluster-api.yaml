@@ -767,7 +767,7 @@ rules:
       - globalinclusterippools.ipam.cluster.x-k8s.io
       - inclusterprefixpools.ipam.cluster.x-k8s.io
       - globalinclusterprefixpools.ipam.cluster.x-k8s.io
-    verbs: [get]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -457,7 +457,7 @@ rules:
       - ipaddressclaims.ipam.cluster.x-k8s.io
       - ippools.ipam.metal3.io
       - ipclaims.ipam.metal3.io
-    verbs: [get]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

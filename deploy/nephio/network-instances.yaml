@@ -362,7 +362,7 @@ rules:
       - networkinstances.ipam.resource.nephio.org
       - ipprefixes.ipam.resource.nephio.org
       - ipclaims.ipam.resource.nephio.org
-    verbs: [get]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -16,7 +16,7 @@ from weaveipam.client.names import list_named_everywhere
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pool_cache import ranges_of
 from weaveipam.core.protocol.keys import claim_name, claim_of_name, idle_name_key
-from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
+from weaveipam.kube.client import IPAM_CLAIMS, NotFoundError, Reader
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import get_crd, only_identity
@@ -30,10 +30,10 @@ IN_USE_RETRY_S = 10.0
 
 def register(manager: Manager) -> None:
     """Registers the IPAMClaim controller, which runs while the IPAMClaim CRD is installed."""
-    manager.add_while("claims", partial(_read_crd_uid, manager.client), _setup, RESYNC_S)
+    manager.add_while("claims", partial(_read_crd_uid, manager.cached), _setup, RESYNC_S)
 
 
-async def _read_crd_uid(client: Client) -> str:
+async def _read_crd_uid(client: Reader) -> str:
     crd = await get_crd(client, IPAM_CLAIMS)
     return str(crd["metadata"]["uid"]) if crd else ""
 

@@ -10,17 +10,18 @@ The process needs these RBAC permissions:
 | Pods | list | find pods with addresses from a lost disk, and nodes that have a daemon |
 | Pods in its own namespace | watch | see on which nodes the routes are ready |
 | Node status | patch | clear the `NetworkUnavailable` condition on those nodes |
-| ConfigMap `weaveipam-nodes` | get, update, create, patch | record on which Node each daemon runs |
+| ConfigMap `weaveipam-nodes` | get, list, watch, update, create, patch | record the Node of each daemon |
 | ConfigMap `weaveipam-cluster` | get, update | allow a new cluster to form once all nodes were deleted |
 | ConfigMap `weaveipam` | list, watch | apply changes to the configured pools |
 | ConfigMap `weaveipam-pools` | get, update, create, patch | record the last applied pools |
-| DaemonSet `weaveipam` | get | read its UID for events, and how many nodes should have a daemon |
+| DaemonSet `weaveipam` | get, list, watch | read its UID, its annotations and its number of pods |
 | Events | create, patch | report to operators, and count repeated events |
 | NetworkPolicies | list, watch | warn that a policy has no effect |
 | WeavePools | list, watch, create, patch, delete; patch status | sync them with the cluster's pools |
 | WeaveReservations | list, watch; patch status | reserve their addresses in the pools |
 | IPAMClaims | get, list, watch | release the addresses of deleted claims |
 | the CRDs of the last three kinds | get | detect that objects are being deleted by an uninstall |
+| the CRDs, ConfigMap and webhook of optional features | list, watch | notice when a feature is installed |
 
 Optional features bring their own permissions: `deploy/claims` for machine claims, `deploy/claims-webhook` for
 the admission webhook, `deploy/services` for Services of type LoadBalancer, `deploy/nephio` for network

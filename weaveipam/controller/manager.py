@@ -20,7 +20,7 @@ from collections.abc import (
     Iterable,
     Iterator,
 )
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -30,6 +30,7 @@ from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.errors import WeaveipamError
+from weaveipam.kube.cached_reader import CachedReader
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import why_not_ready
@@ -80,6 +81,8 @@ class Manager:
     clock: Clock
     still_leads: Callable[[], Awaitable[bool]] = _always_leads
     """Asks the API server whether this process has been the only leader since the manager started."""
+    cached: CachedReader = field(init=False)
+    """Replaces `client` for periodic reads, so that an idle controller sends no requests."""
     pools: PoolCache = field(init=False)
     controllers: dict[str, Controller] = field(init=False, default_factory=dict)
     """The running controllers, by name."""
@@ -87,6 +90,7 @@ class Manager:
     """For each failed controller, the time at which it counts as recovered unless it fails again."""
 
     def __post_init__(self) -> None:
+        self.cached = CachedReader(self.client, self.clock)
         self.pools = PoolCache(self.daemon, self.clock, self.log)
         self._runners: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self._resigned = asyncio.Event()
@@ -110,7 +114,7 @@ class Manager:
         Args:
             name: The controller's name in the log.
             find: Returns what is installed, or a false value if nothing is. If it raises, its previous result
-                remains in effect.
+                remains in effect. It is polled, so it should read from `cached`.
             setup: Receives the result of `find` as its second argument. The controller is restarted whenever
                 that result changes.
             poll_max_s: The maximum interval between two calls of `find`, in seconds.
@@ -137,7 +141,7 @@ class Manager:
 
     async def run(self) -> None:
         """Runs all controllers until it is cancelled, or until one of them calls `resign`."""
-        async with asyncio.TaskGroup() as group:
+        async with aclosing(self.cached), asyncio.TaskGroup() as group:
             tasks = [group.create_task(start()) for start in self._runners]
             await self._resigned.wait()
             for task in tasks:

@@ -23,7 +23,7 @@ def register(manager: Manager) -> None:
 
 async def _find_advice(manager: Manager) -> str | None:
     """Returns the advice to include in the warnings, or None if no warning is needed."""
-    enforcement = await read_enforcement(manager.client, manager.namespace)
+    enforcement = await read_enforcement(manager.cached, manager.namespace)
     if not enforcement.is_missing:
         return None
     return advice(manager.namespace, migrating=enforcement.is_migrating)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 import aiohttp
 from aiohttp.connector import Connection
@@ -142,6 +142,14 @@ def _enable_keepalive(sock: socket.socket | None) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
+class Reader(Protocol):
+    """The reads that both `Client` and `CachedReader` provide."""
+
+    async def get(self, kind: Kind, name: str, namespace: str | None = None) -> Object: ...
+
+    async def listing(self, kind: Kind) -> Listing: ...
+
+
 class Client:
     """
     A client for one API server. Use it in `async with`, which closes its connections on exit.
@@ -151,6 +159,8 @@ class Client:
 
     def __init__(self, access: Access, timeout_s: float = TIMEOUT_S) -> None:
         self.access = access
+        self.denied_count = 0
+        """How many requests have been denied for lack of an RBAC permission."""
         self._timeout_s = timeout_s
         self._session: aiohttp.ClientSession | None = None
 
@@ -327,6 +337,8 @@ class Client:
             allow_redirects=False,
             **more,
         )
+        if response.status == HTTPStatus.FORBIDDEN:
+            self.denied_count += 1
         if response.status == HTTPStatus.UNAUTHORIZED and self.access.program is not None:
             self.access.program.forget()
         return response

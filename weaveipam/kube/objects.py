@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from weaveipam.kube.client import Client, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.kube.client import Client, ForbiddenError, Kind, NotFoundError, Object, Reader
 
 DEFINITIONS = Kind("customresourcedefinitions", "apiextensions.k8s.io")
 MESSAGE_CHARACTERS_MAX = 32_768
@@ -71,7 +71,7 @@ def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]
     return list(by_type.values())
 
 
-async def get_crd(client: Client, kind: Kind) -> Object | None:
+async def get_crd(client: Reader, kind: Kind) -> Object | None:
     """Returns the CRD of a resource type, or None if it is missing or being deleted."""
     try:
         definition = await client.get(DEFINITIONS, f"{kind.plural}.{kind.group}")
@@ -80,7 +80,7 @@ async def get_crd(client: Client, kind: Kind) -> Object | None:
     return None if "deletionTimestamp" in definition["metadata"] else definition
 
 
-async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) -> dict[Kind, Kind]:
+async def installed_kinds(client: Reader, wanted: Mapping[Kind, Sequence[str]]) -> dict[Kind, Kind]:
     """
     Determines which of the wanted custom resource types are installed.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from weaveipam.kube.client import DAEMON_SETS, Client, Kind, NotFoundError, Object
+from weaveipam.kube.client import DAEMON_SETS, Kind, NotFoundError, Object, Reader
 from weaveipam.kube.migration import is_migrating, is_switched
 
 POLICIES = Kind("networkpolicies", "networking.k8s.io", name="NetworkPolicy")
@@ -32,7 +32,7 @@ class Enforcement(NamedTuple):
     ready_daemons: int = 0
 
 
-async def read_enforcement(client: Client, namespace: str) -> Enforcement:
+async def read_enforcement(client: Reader, namespace: str) -> Enforcement:
     """Reads the enforcement state from weaveipam's DaemonSet. Raises the same errors as `Client`."""
     try:
         return enforcement_of(await client.get(DAEMON_SETS, DAEMON_SET, namespace))

@@ -101,7 +101,7 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
     """
     Yields all matching objects, and then each change to them.
 
-    The generator never ends and never raises. After a failure, it retries with exponential backoff. The cost
+    The generator ends only if `failed` raises. After a failure, it retries with exponential backoff. The cost
     of a change does not depend on the number of objects.
 
     Args:

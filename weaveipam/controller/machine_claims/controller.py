@@ -21,7 +21,7 @@ from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.reconciler import ClaimReconciler, cluster_topic
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES
-from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.client import Kind, Object, Reader
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import installed_kinds, only_identity
 from weaveipam.kube.workqueue import Topic
@@ -40,10 +40,10 @@ def register(manager: Manager, separation: address_spaces.Separation = "shared")
     async def setup(controller: Controller, kinds: Mapping[Kind, Kind]) -> None:
         await MachineClaims(controller, kinds, separation).start()
 
-    manager.add_while("machines", partial(_find_installed_kinds, manager.client), setup)
+    manager.add_while("machines", partial(_find_installed_kinds, manager.cached), setup)
 
 
-async def _find_installed_kinds(client: Client) -> dict[Kind, Kind]:
+async def _find_installed_kinds(client: Reader) -> dict[Kind, Kind]:
     """
     Returns the installed claim, pool and Cluster kinds, each mapped to the version to use.
 

@@ -71,8 +71,10 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
     """
 
     async def are_installed() -> bool:
-        installed = await installed_kinds(manager.client, {kind: [kind.version] for kind in KINDS})
-        return len(installed) == len(KINDS)
+        for kind in KINDS:
+            if not await installed_kinds(manager.cached, {kind: [kind.version]}):
+                return False
+        return True
 
     async def setup(controller: Controller, _are_installed: bool) -> None:
         planner = Planner(manager.daemon)

@@ -81,8 +81,9 @@ class NodeController:
         self._nodes: dict[Key, NodeInfo] = {}
         self._has_changes = True
         """Whether a Node has changed, or the daemon has reported an event, since the last check began."""
-        self._steady_until = 0.0
-        """The time until which checks are skipped, unless `_has_changes` is true."""
+        self._is_steady = False
+        """Whether the last check, which began at `_checked_at`, found nothing to do."""
+        self._checked_at = 0.0
         self._responded_at = self._clock.now()
         """When the daemon last responded as a member, or its cluster last appeared to have ended."""
         self._unknown: set[str] = set()
@@ -107,17 +108,18 @@ class NodeController:
 
     async def _check_or_resign(self) -> None:
         now = self._clock.now()
-        if now < self._steady_until and not self._has_changes:
+        is_resync = self._is_steady and not self._has_changes
+        if is_resync and now < self._checked_at + RESYNC_S:
             self._responded_at = now  # a lost connection would have been reported as an event
             return
-        self._has_changes, self._steady_until = False, now
+        self._has_changes, self._is_steady, self._checked_at = False, False, now
         try:
-            await self._check()
+            await self._check(is_resync=is_resync)
         finally:
             if self._clock.now() >= self._responded_at + RESIGN_S:
                 self._manager.resign()
 
-    async def _check(self) -> None:
+    async def _check(self, *, is_resync: bool) -> None:
         cluster = (await self._daemon.pool_changes())["cluster_id"]
         if not cluster:
             await self._check_cluster_end()
@@ -126,7 +128,9 @@ class NodeController:
         self._responded_at = self._clock.now()
         if not self._informer.synced.is_set():
             return
-        stored = await bindings.read(self._client, self._namespace)
+        stored = await bindings.read(
+            self._client, self._namespace, self._manager.cached if is_resync else None
+        )
         if stored.cluster not in {"", cluster}:
             entry = await self._discovery.read_entry() or Entry("")
             if entry.cluster != cluster:
@@ -178,8 +182,7 @@ class NodeController:
             cluster, remaining, bindings.status_of(events), no_binding, registered=pending
         )
         await bindings.write(self._client, stored, updated)
-        if plan.is_steady:
-            self._steady_until += RESYNC_S
+        self._is_steady = plan.is_steady
 
     async def _check_cluster_end(self) -> None:
         """Allows a new cluster to form if the previous one has ended. The local daemon is waiting to join."""

@@ -29,7 +29,7 @@ from weaveipam.controller.secondary_networks.static_ips import advise_pool
 from weaveipam.controller.secondary_networks.surplus import GRACE_S, SurplusCollector
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAD_NAMESPACE_LABEL
 from weaveipam.core.protocol.wording import listed
-from weaveipam.kube.client import PODS, Client, Kind
+from weaveipam.kube.client import PODS, Kind, Reader
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.objects import get_crd
 from weaveipam.kube.pod_addresses import addresses_of
@@ -52,10 +52,10 @@ _RETRIED = frozenset((_PENDING, "PoolRejected", _IN_USE))
 
 def register(manager: Manager) -> None:
     """Registers the controller, which runs while the NetworkAttachmentDefinition CRD is installed."""
-    manager.add_while("secondary networks", partial(_find_kinds, manager.client), _setup, CRD_CHECK_S)
+    manager.add_while("secondary networks", partial(_find_kinds, manager.cached), _setup, CRD_CHECK_S)
 
 
-async def _find_kinds(client: Client) -> tuple[Kind, ...]:
+async def _find_kinds(client: Reader) -> tuple[Kind, ...]:
     """Returns the kinds of Multus and whereabouts that are installed, or nothing if Multus is not."""
     if await get_crd(client, NADS) is None:
         return ()

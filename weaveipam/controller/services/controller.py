@@ -39,7 +39,7 @@ ANNOUNCEMENTS_S = 6.0
 
 def register(manager: Manager) -> None:
     """Registers the Service controller with the manager."""
-    find = partial(read_settings, manager.client, manager.namespace)
+    find = partial(read_settings, manager.cached, manager.namespace)
     manager.add_while("services", find, _setup, SETTINGS_S)
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from weaveipam.controller.services.node_agents import AGENTS, announcers_of
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.kube.client import CONFIG_MAPS, ForbiddenError, Kind, NotFoundError, Object, Reader
 from weaveipam.kube.objects import installed_kinds
 from weaveipam.kube.service_classes import CLASSLESS_KEY, served_classes
 from weaveipam.kube.service_status import SETTINGS, Announcers
@@ -32,7 +32,7 @@ class ServiceSettings(NamedTuple):
     """The nodes and interfaces that may announce the addresses of ServiceGroups."""
 
 
-async def read_settings(client: Client, namespace: str) -> ServiceSettings | None:
+async def read_settings(client: Reader, namespace: str) -> ServiceSettings | None:
     """
     Returns the settings from the controller's namespace.
 

@@ -17,7 +17,7 @@ import binascii
 from urllib.parse import urlsplit
 
 from weaveipam.controller.webhook.certificates import Certificate, create, is_usable, join_valid
-from weaveipam.kube.client import Client, ConflictError, ForbiddenError, Kind, NotFoundError, Object
+from weaveipam.kube.client import Client, ConflictError, ForbiddenError, Kind, NotFoundError, Object, Reader
 from weaveipam.system.clock import Clock
 
 NAME = "weaveipam-webhook"
@@ -31,8 +31,9 @@ _PUBLIC, _KEY = "tls.crt", "tls.key"
 class SharedCertificate:
     """Reads the webhook's certificate from its Secret, and creates or renews it when necessary."""
 
-    def __init__(self, client: Client, namespace: str, clock: Clock) -> None:
+    def __init__(self, client: Client, cached: Reader, namespace: str, clock: Clock) -> None:
         self._client = client
+        self._cached = cached
         self._namespace = namespace
         self._clock = clock
         self._in_use: Certificate | None = None
@@ -53,6 +54,8 @@ class SharedCertificate:
                 continue
 
     async def _refresh(self) -> Certificate:
+        if self._in_use is None:
+            await self._cached.get(CONFIGURATIONS, NAME)  # raises without a request if it is not installed
         configuration = await self._client.get(CONFIGURATIONS, NAME)
         newest = await self._read(_hosts_of(configuration))
         is_trusted = await self._trust(configuration, newest)

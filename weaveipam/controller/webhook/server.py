@@ -58,7 +58,9 @@ class Webhook:
     """An HTTPS server that handles admission reviews while the webhook's objects are installed."""
 
     def __init__(self, manager: Manager, decide: Decide, host: str | None, port: int) -> None:
-        self._certificate = SharedCertificate(manager.client, manager.namespace, manager.clock)
+        self._certificate = SharedCertificate(
+            manager.client, manager.cached, manager.namespace, manager.clock
+        )
         self._decide = decide
         self._log = manager.log
         self._endpoint = host, port

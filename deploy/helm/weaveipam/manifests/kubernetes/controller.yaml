@@ -67,6 +67,20 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
+  # To notice without polling when an optional feature is installed. Its own manifest grants `get`, which
+  # enables it.
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames:
+      - ipamclaims.k8s.cni.cncf.io
+      - ipaddressclaims.ipam.cluster.x-k8s.io
+      - ipclaims.ipam.metal3.io
+      - networkinstances.ipam.resource.nephio.org
+    verbs: [list, watch]
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingwebhookconfigurations]
+    resourceNames: [weaveipam-webhook]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -102,12 +116,12 @@ rules:
     resources: [configmaps]
     resourceNames: [weaveipam-nodes, weaveipam-pools]
     verbs: [get, update, create, patch]
-  # To apply changes to the pools in config.toml.
+  # To apply changes to the pools in config.toml, and to notice changes to the others without polling.
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [weaveipam]
+    resourceNames: [weaveipam, weaveipam-nodes, weaveipam-services]
     verbs: [list, watch]
-  # To let a new cluster form after all nodes were deleted.
+  # To let a new cluster form after all nodes were deleted, and to recognize a new installation.
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [weaveipam-cluster]
@@ -120,7 +134,7 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam]
-    verbs: [get]
+    verbs: [get, list, watch]
   # To report the progress of node removals and pool changes.
   - apiGroups: [""]
     resources: [events]

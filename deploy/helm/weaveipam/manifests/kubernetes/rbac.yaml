@@ -41,7 +41,7 @@ rules:
     resources: [secrets]
     resourceNames: [weaveipam-gossip]
     verbs: [get, update]
-  # For `weaveipam check`: whether the controller has a leader.
+  # For `weaveipam check`: whether the controller has a leader. The founder records that it has had none.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [weaveipam-controller]

@@ -15,7 +15,7 @@ rules:
     resourceNames:
       - network-attachment-definitions.k8s.cni.cncf.io
       - ippools.whereabouts.cni.cncf.io
-    verbs: [get]
+    verbs: [get, list, watch]
   # To report conflicts on the NetworkAttachmentDefinition.
   - apiGroups: [""]
     resources: [events]

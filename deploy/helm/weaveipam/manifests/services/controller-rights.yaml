@@ -85,11 +85,11 @@ rules:
   # To read which nodes and interfaces announce the addresses of ServiceGroups.
   - apiGroups: [purelb.io]
     resources: [lbnodeagents]
-    verbs: [list]
+    verbs: [list, watch]
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
     resourceNames: [servicegroups.purelb.io, lbnodeagents.purelb.io]
-    verbs: [get]
+    verbs: [get, list, watch]
   # To read the NetBox token in the namespace of a ServiceGroup.
   - apiGroups: [""]
     resources: [secrets]

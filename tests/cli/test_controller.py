@@ -31,6 +31,7 @@ from weaveipam.controller.leader_election import LEASE_S, RETRY_S
 from weaveipam.controller.manager import in_background
 from weaveipam.controller.nodes.controller import CHECK_S, register
 from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.controller.settings import Settings
 from weaveipam.core.protocol.effects import Report
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import (
@@ -111,7 +112,7 @@ class Candidate:
         self.reports: list[Report] = []
         self._admin = admin
         access = from_kubeconfig([kubeconfig])
-        settings = main.Settings(access=access, socket=str(daemon.socket), namespace=SPACE, grace_s=2)
+        settings = Settings(access=access, socket=str(daemon.socket), namespace=SPACE, grace_s=2)
         self.running = in_background(main.run(settings, self.reports.append, self.clock))
 
     async def hasten(self, holds: Callable[[], Awaitable[bool]]) -> None:

@@ -19,10 +19,11 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import NAMESPACE, apply, claims_definition, define, install_controller
 from support.manager import ManagerRun, managing, until
 from support.network_plans import instance
-from weaveipam.controller import main
+from weaveipam.controller import leader
 from weaveipam.controller.network_instances.objects import INSTANCES
 from weaveipam.controller.nodes import controller as nodes
 from weaveipam.controller.pool_cache import LONG_POLL_S
+from weaveipam.controller.settings import Settings
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.objects import condition_of
@@ -89,8 +90,8 @@ async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Clie
         return condition_of(await admin.get(INSTANCES, "vpc", "default"), "Ready")
 
     async with recording(daemon) as (socket, requests):
-        settings = main.Settings(access=own.access, socket=str(socket), namespace=NAMESPACE)
-        async with managing(own, partial(main.register, settings=settings), socket) as run:
+        settings = Settings(access=own.access, socket=str(socket), namespace=NAMESPACE)
+        async with managing(own, partial(leader.register, settings=settings), socket) as run:
             await until(lambda: {"plans", "claims", "machines", "services"} <= run.manager.controllers.keys())
             await run.hasten(is_served)
             await run.settle()

@@ -11,6 +11,7 @@ import click
 
 from weaveipam.cli.common import Failure, common, parse_duration, socket_flag
 from weaveipam.cli.flags import log_format_of, log_format_option, parse_endpoint_option
+from weaveipam.daemon.lazy_imports import lean_imports
 from weaveipam.errors import ConfigError
 
 
@@ -106,13 +107,16 @@ def controller(  # noqa: PLR0913 - one for each option
     daemon has been unresponsive for --grace. Therefore, delete a Node only after its host is powered off.
     """
     # These imports are slow, so they are deferred to keep --help fast.
-    from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
-    from weaveipam.controller.main import Settings, run  # noqa: PLC0415 - see above
-    from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
-    from weaveipam.daemon.log import Reporter  # noqa: PLC0415 - see above
-    from weaveipam.kube.access import from_environment  # noqa: PLC0415 - see above
-    from weaveipam.system.clock import Clock  # noqa: PLC0415 - see above
-    from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above
+    with lean_imports():
+        from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
+        from weaveipam.controller.main import run  # noqa: PLC0415 - see above
+        from weaveipam.controller.settings import Settings  # noqa: PLC0415 - see above
+        from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
+        from weaveipam.daemon.log import Reporter  # noqa: PLC0415 - see above
+        from weaveipam.kube.access import from_environment  # noqa: PLC0415 - see above
+        from weaveipam.system.clock import Clock  # noqa: PLC0415 - see above
+        from weaveipam.system.event_loop import new_event_loop  # noqa: PLC0415 - see above
+        from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - see above
 
     try:
         access = from_environment(os.environ)
@@ -129,9 +133,9 @@ def controller(  # noqa: PLR0913 - one for each option
             http=http,
             webhook_port=webhook_port,
         )
-        asyncio.run(
-            until_stopped(run(settings, Reporter(log_format_of(log_format), Level.INFO, sys.stderr), Clock()))
-        )
+        reporter = Reporter(log_format_of(log_format), Level.INFO, sys.stderr)
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
+            runner.run(until_stopped(run(settings, reporter, Clock())))
     except ConfigError as error:
         raise Failure(str(error)) from None
     except OSError as error:

@@ -28,6 +28,7 @@ from weaveipam.cli.common import Failure, common, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
+from weaveipam.routing.lazy_imports import hide_openssl, import_messages_only
 from weaveipam.system.log import PlainLog
 
 ConflistInstaller = Callable[[int], Path | None]
@@ -165,8 +166,7 @@ def _run_routes(
     `--migration-labels`, which delays that call until the node is labelled for migration. `restore` runs in a
     thread of its own, and the process exits if it raises an exception.
     """
-    from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - must be imported first
-
+    hide_openssl()
     import_messages_only()
     from weaveipam.routing.main import RoutesLoop, exit_on_thread_error  # noqa: PLC0415 - slow to import
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
-import ssl
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from weaveipam.client.errors import NoAnswerError, TlsError, UnreachableError
 from weaveipam.config.options import DEFAULT_SOCKET
+
+if TYPE_CHECKING:  # a client of a Unix socket needs no OpenSSL
+    import ssl
 
 PORT_MAX = 65535
 FLAG, ARGUMENT = "--{}", "the argument `{}`"
@@ -79,18 +81,11 @@ class Endpoint(NamedTuple):
 
     def failure(self, error: BaseException, timeout_s: float) -> UnreachableError:
         """Converts a connection error or a malformed response to an error that suggests a fix."""
+        if self.tls and (tls_error := self._explain_tls(error)):
+            return tls_error
         match error:
             case TimeoutError():
                 return NoAnswerError(self.path, f"no response within {timeout_s:g} s. Check the daemon's log")
-            case ssl.SSLCertVerificationError():
-                why = (
-                    f"certificate verification failed ({error.verify_message}). Use a host name that is in "
-                    "the certificate"
-                )
-                return TlsError(self.path, f"{why}, and specify its CA with {_ca_file_setting(self.setting)}")
-            case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):
-                why = "the port does not use TLS. Start the daemon with --http-cert and --http-key"
-                return TlsError(self.path, f"{why}, or omit https:// and {_ca_file_setting(self.setting)}")
             case ConnectionRefusedError() if self.token is not None:
                 host = self.setting.format("host")
                 why = f"connection refused. Start the remote daemon with --http, or correct {host}"
@@ -105,6 +100,21 @@ class Endpoint(NamedTuple):
                 why = f"{type(error).__name__}: {error}"
         return UnreachableError(self.path, why)
 
+    def _explain_tls(self, error: BaseException) -> TlsError | None:
+        import ssl  # noqa: PLC0415 - see above
+
+        match error:
+            case ssl.SSLCertVerificationError():
+                why = (
+                    f"certificate verification failed ({error.verify_message}). Use a host name that is in "
+                    "the certificate"
+                )
+                return TlsError(self.path, f"{why}, and specify its CA with {_ca_file_setting(self.setting)}")
+            case ssl.SSLError(reason="WRONG_VERSION_NUMBER" | "RECORD_LAYER_FAILURE"):
+                why = "the port does not use TLS. Start the daemon with --http-cert and --http-key"
+                return TlsError(self.path, f"{why}, or omit https:// and {_ca_file_setting(self.setting)}")
+        return None
+
 
 def client_tls_context(ca_file: str | None) -> ssl.SSLContext:
     """
@@ -113,6 +123,8 @@ def client_tls_context(ca_file: str | None) -> ssl.SSLContext:
     Raises:
         OSError: the file cannot be loaded.
     """
+    import ssl  # noqa: PLC0415 - see above
+
     context = ssl.create_default_context(cafile=ca_file)
     # By default, Python 3.13 rejects a CA certificate without keyUsage. `openssl req -x509` creates such
     # certificates, and curl accepts them.

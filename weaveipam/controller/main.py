@@ -34,63 +34,28 @@ controller creates them if they are missing, because some tools, such as Argo CD
 
 from __future__ import annotations
 
+import asyncio
+import importlib
 import secrets
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AsyncExitStack, aclosing
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from weaveipam.client.internal_client import InternalClient
-from weaveipam.controller import daemon_check, ipam_claims, network_policies, stateful_sets, unserved
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.health import serve_health
 from weaveipam.controller.leader_election import LeaderElection
 from weaveipam.controller.log import Log
-from weaveipam.controller.machine_claims import controller as machine_claims
-from weaveipam.controller.machine_claims.address_spaces import Separation
 from weaveipam.controller.machine_claims.admission import AdmissionReviews
 from weaveipam.controller.manager import Manager, in_background
-from weaveipam.controller.network_instances import controller as network_instances
-from weaveipam.controller.nodes import controller as nodes
-from weaveipam.controller.nodes import network_condition
-from weaveipam.controller.nodes.removal import GRACE_S
-from weaveipam.controller.pools import controller as pools
-from weaveipam.controller.secondary_networks import controller as secondary_networks
-from weaveipam.controller.services import controller as services
+from weaveipam.controller.settings import Settings
 from weaveipam.controller.webhook import server as webhook
 from weaveipam.core.protocol.effects import Report
-from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 from weaveipam.kube.discovery import LEASE, Discovery
 from weaveipam.system.clock import Clock
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
-    """The settings of the controller process."""
-
-    access: Access
-    socket: str
-    """The path of the local daemon's socket."""
-    namespace: str
-    """The namespace of the Lease, the ConfigMaps and the DaemonSet."""
-    grace_s: float = GRACE_S
-    outside: Sequence[str] = ()
-    """Name patterns for the daemons that run on hosts outside this Kubernetes cluster."""
-    only_claims: bool = False
-    """Whether to serve only machine claims and network instances, with a daemon that has no other clients."""
-    pod_network: bool = True
-    """False if another plugin provides the pod network and handles Node conditions and NetworkPolicies."""
-    secondary_networks: bool = False
-    """Whether to create pools for NetworkAttachmentDefinitions."""
-    address_spaces: Separation = "shared"
-    """How machine pools without an annotation are divided into address spaces."""
-    http: tuple[str, int] | None = None
-    """The host and port for health checks. None disables them."""
-    webhook_port: int = webhook.PORT
-    """The port of the admission webhook, which is only served if its objects are installed."""
 
 
 async def run(settings: Settings, report: Callable[[Report], None], clock: Clock) -> None:
@@ -123,29 +88,7 @@ async def run(settings: Settings, report: Callable[[Report], None], clock: Clock
 
 
 async def _lead(manager: Manager, settings: Settings) -> None:
-    register(manager, settings)
+    # A standby saves the memory of these modules. The thread keeps the Lease renewals going meanwhile.
+    leader = await asyncio.to_thread(importlib.import_module, "weaveipam.controller.leader")
+    leader.register(manager, settings)
     await manager.run()
-
-
-def register(manager: Manager, settings: Settings) -> None:
-    """
-    Registers the leader's controllers.
-
-    With `only_claims`, the leader resigns if its daemon stays unready.
-    """
-    machine_claims.register(manager, settings.address_spaces)
-    network_instances.register(manager, is_private=settings.only_claims)
-    unserved.register(manager)
-    if settings.only_claims:
-        daemon_check.register(manager)
-    else:
-        nodes.register(manager, settings.grace_s, settings.outside)
-        pools.register(manager, pod_network=settings.pod_network)
-        ipam_claims.register(manager)
-        stateful_sets.register(manager)
-        services.register(manager)
-        if settings.pod_network:
-            network_condition.register(manager)
-            network_policies.register(manager)
-        if settings.secondary_networks:
-            secondary_networks.register(manager)

@@ -1,4 +1,4 @@
-"""Context managers that reduce the daemon's startup time and memory use."""
+"""Context managers that reduce the startup time and memory use of the daemon and the controller."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-_NO_CA_CERTIFICATES = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull}
-"""Environment variables that stop OpenSSL from loading the host's CA certificates."""
+_LEAN_ENVIRON = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": os.devnull, "FROZENLIST_NO_EXTENSIONS": "1"}
+"""Stops OpenSSL from loading the host's CA certificates, and aiohttp from loading the C++ runtime."""
 
 
 @contextmanager
@@ -19,13 +19,13 @@ def lean_imports() -> Iterator[None]:
 
     This saves 4 MiB of memory and 20% of the CPU time. It prevents structlog from importing rich to format
     stack traces, because the daemon logs them as plain text. It also prevents aiohttp from loading all of the
-    host's CA certificates twice, because the daemon only trusts CAs that it specifies explicitly.
+    host's CA certificates twice, so every HTTPS request must bring its own TLS context.
     """
     hides_rich = "rich" not in sys.modules
-    before = {name: os.environ.get(name) for name in _NO_CA_CERTIFICATES}
+    before = {name: os.environ.get(name) for name in _LEAN_ENVIRON}
     if hides_rich:
         sys.modules["rich"] = None  # type: ignore[assignment] # tells importlib that there is no such package
-    os.environ.update(_NO_CA_CERTIFICATES)
+    os.environ.update(_LEAN_ENVIRON)
     try:
         with long_lived_objects():
             yield

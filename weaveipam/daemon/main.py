@@ -17,7 +17,7 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -81,6 +81,7 @@ from weaveipam.daemon.transport.inbox import Inbox
 from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.kube.access import from_pod
+from weaveipam.system.event_loop import new_event_loop
 from weaveipam.system.notify import Notifier
 
 
@@ -120,21 +121,10 @@ def run(config: Config, read: ReadConfig) -> None:
     with (
         short_collections(),
         DaemonLock.acquire(config.data_dir, config.socket.parent) as lock,
-        asyncio.Runner(loop_factory=_loop_factory(config)) as runner,
+        asyncio.Runner(loop_factory=new_event_loop if config.uvloop else None) as runner,
     ):
         runner.get_loop().set_exception_handler(lambda _, context: reporter(_error_report(context)))
         runner.run(_run(config, read, lock, reporter))
-
-
-def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | None:
-    """Returns uvloop's event loop factory if it is enabled and installed, or None for asyncio's own."""
-    if not config.uvloop:
-        return None
-    try:
-        import uvloop  # noqa: PLC0415 - an optional package
-    except ImportError:
-        return None
-    return uvloop.new_event_loop
 
 
 async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter) -> None:

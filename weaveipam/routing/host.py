@@ -24,7 +24,6 @@ from typing import NamedTuple
 from ring.address import Family, blocks
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
-from weaveipam.core.protocol.requests.routing import ALL
 from weaveipam.routing.chains import POD_DEVICES, Pods
 from weaveipam.routing.forwarding import enable_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
@@ -341,7 +340,7 @@ class Host:
 
     def _is_named(self, pool: RoutedPool) -> bool:
         """Returns whether `routes.pools` selects the pool without relying on the wildcard `*`."""
-        return ALL not in self._config.pools or pool.name in self._config.pools
+        return "*" not in self._config.pools or pool.name in self._config.pools
 
     def _may_lack_routes(self, pool: RoutedPool) -> bool:
         """Returns whether the pool may be for a secondary network, so that not routing it is no error."""

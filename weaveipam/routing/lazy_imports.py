@@ -1,5 +1,5 @@
 """
-Lets the routes process import pyroute2's message classes without the rest of pyroute2.
+Keeps OpenSSL, and all of pyroute2 except its message classes, out of the routes process.
 
 `import pyroute2` loads asyncio and the clients for all netlink protocols, which costs 11 MB and a quarter of
 a second of CPU time on every node. Python does not execute the `__init__.py` of a package that is already in
@@ -12,6 +12,18 @@ import importlib.util
 import sys
 
 _PACKAGE = "pyroute2"
+
+
+def hide_openssl() -> None:
+    """
+    Makes the standard library work as in a Python without OpenSSL, which saves 5 MiB.
+
+    The routes process connects only to Unix sockets, and `hashlib` falls back to Python's own algorithms.
+    Some distributions omit those, in which case this function does nothing.
+    """
+    if importlib.util.find_spec("_sha3") is not None:
+        for name in ("ssl", "_hashlib"):
+            sys.modules.setdefault(name, None)  # type: ignore[arg-type] # None makes an import fail
 
 
 def import_messages_only() -> None:

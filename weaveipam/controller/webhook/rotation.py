@@ -14,11 +14,14 @@ from __future__ import annotations
 
 import base64
 import binascii
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from weaveipam.controller.webhook.certificates import Certificate, create, is_usable, join_valid
 from weaveipam.kube.client import Client, ConflictError, ForbiddenError, Kind, NotFoundError, Object, Reader
 from weaveipam.system.clock import Clock
+
+if TYPE_CHECKING:  # cryptography takes 8 MiB, so it is imported only if the webhook is installed
+    from weaveipam.controller.webhook.certificates import Certificate
 
 NAME = "weaveipam-webhook"
 """The name of both the Secret and the ValidatingWebhookConfiguration."""
@@ -65,13 +68,17 @@ class SharedCertificate:
 
     async def _read(self, hosts: set[str]) -> Certificate:
         """Returns the certificate in the Secret, after renewing it if necessary."""
+        from weaveipam.controller.webhook import certificates  # noqa: PLC0415 - see above
+
         secret = await self._client.get(SECRETS, NAME, self._namespace)
         data = secret.get("data") or {}
-        stored = Certificate(_decode_base64(data.get(_PUBLIC, "")), _decode_base64(data.get(_KEY, "")))
+        stored = certificates.Certificate(
+            _decode_base64(data.get(_PUBLIC, "")), _decode_base64(data.get(_KEY, ""))
+        )
         now = self._clock.wall()
-        if stored.key and is_usable(stored.public, hosts, now):
+        if stored.key and certificates.is_usable(stored.public, hosts, now):
             return stored
-        newest = create(hosts, now)
+        newest = certificates.create(hosts, now)
         data = {**data, _PUBLIC: _encode_base64(newest.public), _KEY: _encode_base64(newest.key)}
         await self._client.update(SECRETS, {**secret, "data": data})
         return newest
@@ -82,9 +89,11 @@ class SharedCertificate:
 
         Returns whether the bundles were already up to date.
         """
+        from weaveipam.controller.webhook import certificates  # noqa: PLC0415 - see above
+
         settings = [webhook["clientConfig"] for webhook in configuration["webhooks"]]
         before = [_decode_base64(setting.get("caBundle", "")) for setting in settings]
-        trusted = join_valid([newest.public, *before], self._clock.wall())
+        trusted = certificates.join_valid([newest.public, *before], self._clock.wall())
         if all(text == trusted for text in before):
             return True
         for setting in settings:

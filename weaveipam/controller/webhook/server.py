@@ -11,15 +11,17 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
-from typing import Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from aiohttp import web
 
 from weaveipam.controller.manager import Controller, Manager
-from weaveipam.controller.webhook.certificates import Certificate
 from weaveipam.controller.webhook.rotation import SharedCertificate
 from weaveipam.system.http_server import listening
 from weaveipam.system.memory_file import memory_file
+
+if TYPE_CHECKING:
+    from weaveipam.controller.webhook.certificates import Certificate
 
 PORT = 6787
 REFRESH_S = 60.0

@@ -106,8 +106,15 @@ MESSAGES_MAX = (1 << 16) - 2
 FRAME_BYTES = 1 + 3
 """The framing overhead of a packet's content: the version byte and the msgpack array header."""
 
-CACHED_MAX = 1 << 14
-"""The number of messages in each encoding or decoding cache. Full caches take roughly 10 MB."""
+_CACHED_MEMBERS_MAX = 1 << 13
+"""The size of the caches that need an entry for each member: those for headers, rumours and digests."""
+
+_CACHED_MAX: Mapping[type, int] = {Rumour: _CACHED_MEMBERS_MAX, Ownership: 1 << 8}
+"""
+The cache size for each message that is gossiped to many members.
+
+An ownership change is repeated only for the moment in which it spreads, so older entries would never be used.
+"""
 
 _CACHED_BYTES_MAX = 256
 """The size of the largest message whose decoding is cached. It fits a typical rumour, or a few runs."""
@@ -230,11 +237,6 @@ def _index_by_tag(classes: Mapping[int, type], style: Style) -> tuple[dict[type,
 assert set(_MESSAGES.values()) == set(get_args(Message)), "every message has a tag"
 assert set(_RECORDS.values()) == set(get_args(Record)), "every record has a tag"
 _RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(omits_defaults=True))
-_CACHED_CLASSES = (Rumour, Ownership)
-"""The messages that are gossiped to many members, so that caching their encoding saves time."""
-_CACHED_TAGS = frozenset(
-    bytes((tag,)) for tag, message_class in _MESSAGES.items() if message_class in _CACHED_CLASSES
-)
 
 
 def _pack(value: Any) -> bytes:
@@ -294,9 +296,13 @@ class PacketCodec:
         self._tags, self._codecs = _index_by_tag(schema.messages, style)
         self._header = codec_of(Header, style)
         self._pool = codec_of(Pool, style)
-        self._encode_cached = lru_cache(CACHED_MAX)(self._encode)
-        self._decode_cached = lru_cache(CACHED_MAX)(self._decode)
-        self._decode_header = lru_cache(CACHED_MAX)(self.decode_header)
+        self._cached_encoders = {cls: lru_cache(size)(self._encode) for cls, size in _CACHED_MAX.items()}
+        self._cached_decoders = {
+            bytes((tag,)): lru_cache(_CACHED_MAX[cls])(self._decode)
+            for tag, cls in _MESSAGES.items()
+            if cls in _CACHED_MAX
+        }
+        self._decode_header = lru_cache(_CACHED_MEMBERS_MAX)(self.decode_header)
 
     def encode_message(self, message: Message) -> bytes:
         """
@@ -309,7 +315,7 @@ class PacketCodec:
             ValueError: A field is outside its limits.
         """
         if type(message) is Rumour or (type(message) is Ownership and len(message.runs) == 1):
-            return self._encode_cached(message)
+            return self._cached_encoders[type(message)](message)
         return self._encode(message)
 
     def encode_incrementally(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
@@ -370,8 +376,8 @@ class PacketCodec:
         messages = []
         for entry in rest:
             # A message starts with a one-byte array header, so its tag is the second byte.
-            is_cached = entry[1:2] in _CACHED_TAGS and len(entry) <= _CACHED_BYTES_MAX
-            message = self._decode_cached(entry) if is_cached else self._decode(entry)
+            cached = self._cached_decoders.get(entry[1:2])
+            message = cached(entry) if cached and len(entry) <= _CACHED_BYTES_MAX else self._decode(entry)
             if message is not None:
                 messages.append(message)
         return header, tuple(messages)
@@ -604,7 +610,7 @@ def value_digest(value: object) -> int:
     return int.from_bytes(blake2b(content, digest_size=8).digest(), "big")
 
 
-@lru_cache(1 << 16)
+@lru_cache(_CACHED_MEMBERS_MAX)
 def member_digest(peer: Peer, endpoint: Endpoint, refutation: int, key: bytes) -> tuple[int, int]:
     """Returns a 16-bit hash of a member's name, which selects its bucket, and a digest of its entry."""
     name_hash = blake2b(peer.name.encode(), digest_size=2, key=key).digest()

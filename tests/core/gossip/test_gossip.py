@@ -350,7 +350,7 @@ def test_after_leaving_only_acks_are_sent() -> None:
     assert SendMessage(THERE, Rumour(ME, HERE, LEFT, 0)) == notice
     assert mine.wake_at > 1e9
     assert mine.wake(DIGEST, 200.0) == []
-    assert [SendMessage(THERE, Ack(1, None, 7))] == mine.receive(HIS, Ping(1, ME, 7), DIGEST, 200.0)
+    assert [SendMessage(THERE, Ack(1, None, 0))] == mine.receive(HIS, Ping(1, ME, 7), DIGEST, 200.0)
 
 
 def test_a_daemon_that_left_is_not_in_its_own_table() -> None:

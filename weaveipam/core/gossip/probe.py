@@ -272,7 +272,8 @@ class FailureDetector:
         """Returns the ack for a ping, or this daemon's own rumour if the ping is for another identity."""
         me = self._members.me
         if ping.target == me.peer:
-            ack = Ack(ping.probe, None, digest.fingerprint, digest.hints)
+            # Only the receiver of a ping compares fingerprints, and 0 takes eight bytes less.
+            ack = Ack(ping.probe, None, 0, digest.hints)
             return SendMessage(header.endpoint, ack, stream=ping.stream)
         return SendMessage(header.endpoint, me.rumour())
 

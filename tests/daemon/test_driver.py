@@ -422,17 +422,31 @@ async def test_no_commit_outlives_the_driver(world: _World) -> None:
     assert ["packet p", "write a"] == world.log
 
 
-async def test_who_waits_for_a_turn_is_told_of_the_next_inputs(world: _World) -> None:
-    """`wait_for_batch` returns after the next inputs or when the driver ends, but not for its own request."""
+async def test_a_wait_for_changes_sleeps_through_idle_gossip(world: _World) -> None:
+    """The wait ends with a changed response, a write or the driver's end, but not with its own request."""
     loop = asyncio.get_running_loop()
+    world.on_packet = lambda text: (_persist(text) if text == "grant" else _send(text),)
+    world.on_request = lambda number: (
+        Reply(number, Refusal(Reason.NOT_READY, "") if "packet news" in world.log else ANSWER),
+    )
+
+    async def gossip() -> None:
+        for text in ("ping", "ack", "news"):
+            world.deliver(text)
+            await world.logged(f"send {text}")
+
     world.start()
-    await world.driver.ask(REQUEST)
-    loop.call_later(0.01, world.deliver, "a")
-    await asyncio.wait_for(world.driver.wait_for_batch(), PATIENCE_S)
-    assert ["request 1", "packet a"] == world.log
+    seen = await world.driver.ask(REQUEST)
+    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
+        group.create_task(gossip())
+        await world.driver.wait_for_change((REQUEST, seen))
+        assert ("send news", 4) == (world.log[-1], world.driver.counters["batches"])
+        world.deliver("grant")
+        await world.driver.wait_for_change()
+        assert "write grant" == world.log[-1]
     loop.call_later(0.01, world.driver.stop)
     for _ in range(2):
-        await asyncio.wait_for(world.driver.wait_for_batch(), PATIENCE_S)
+        await asyncio.wait_for(world.driver.wait_for_change(), PATIENCE_S)
     await world.finish()
 
 

@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Protocol, assert_never
 
 from weaveipam.core.protocol.effects import (
@@ -180,7 +181,9 @@ class Driver:
         self._inbox = inbox
         self._inbox.on_arrival = self._signal_input
         self._has_input = asyncio.Event()
-        self._batch_done = asyncio.Event()
+        self._changed = asyncio.Event()
+        self._watched: dict[object, Sequence[tuple[Request, Response]]] = {}
+        """The arguments of each call of `wait_for_change` that is in progress."""
         # Cancellations (None) share the queue, so that the node never sees one before its request.
         self._requests: deque[tuple[int, Request | None]] = deque()
         self._pending: dict[int, _PendingRequest] = {}
@@ -244,13 +247,19 @@ class Driver:
                 self._signal_input()
             raise
 
-    async def wait_for_batch(self) -> None:
+    async def wait_for_change(self, *watched: tuple[Request, Response]) -> None:
         """
-        Waits until the node has processed its next batch, or until the driver has stopped.
+        Waits for the next batch that may have changed something, or until the driver has stopped.
 
-        The node's state only changes in a batch, so a caller can wait here instead of polling.
+        A batch without requests whose only effects are packets is skipped, unless it changes the response to
+        a `watched` query. Each of those is a cheap query, paired with the response that the caller has seen.
         """
-        await self._batch_done.wait()
+        token = object()
+        self._watched[token] = watched
+        try:
+            await self._changed.wait()
+        finally:
+            del self._watched[token]
 
     async def run(self) -> None:
         """
@@ -271,8 +280,6 @@ class Driver:
                 self._has_input.clear()
                 began_s = time.thread_time()
                 await self._process_batch()
-                self._batch_done.set()
-                self._batch_done.clear()  # the tasks that were waiting have already been scheduled
                 # After a long batch, yield long enough for a client's whole request to be read and parsed.
                 was_long = time.thread_time() - began_s > BATCH_S / 4
                 await self._yield_to_event_loop(TURNS if was_long else 1)
@@ -314,7 +321,10 @@ class Driver:
 
     async def _process_batch(self) -> None:
         """Submits the queued inputs, commits the resulting writes, and then performs the other effects."""
-        effects = self._submit_inputs(asyncio.get_running_loop().time())
+        now, has_requests = asyncio.get_running_loop().time(), bool(self._requests)
+        effects = self._submit_inputs(now)
+        is_gossip = not has_requests and all(type(effect) is Send for effect in effects)
+        is_unchanged = is_gossip and self._repeat_watched(effects, now)
         self._counts["batches"] += 1
         notifications = (effect.notification for effect in effects if type(effect) is Notify)
         if (losses := [item for item in notifications if type(item) is Loss]) and self.on_losses is not None:
@@ -329,6 +339,23 @@ class Driver:
         if self.on_revision is not None and (revision := self._node.revision) != self._revision:
             self._revision = revision
             self.on_revision()
+        if not is_unchanged:
+            self._changed.set()
+            self._changed.clear()  # the tasks that were waiting have already been scheduled
+
+    def _repeat_watched(self, effects: list[Effect], now: float) -> bool:
+        """
+        Repeats the watched queries, adds to `effects`, and returns whether all responses are unchanged.
+
+        If the waiting tasks did this themselves, an idle daemon would process twice as many batches.
+        """
+        for query, seen in chain.from_iterable(self._watched.values()):
+            self._last_request_id += 1
+            results = self._node.request(self._last_request_id, query, now)
+            if [*results] != [Reply(self._last_request_id, seen)]:
+                effects += results
+                return False
+        return True
 
     async def _restart(self, last: Effect) -> None:
         """Replaces the node after an identity change, and rejects the requests that the old node held."""
@@ -472,7 +499,7 @@ class Driver:
 
     def _shut_down(self, why: str) -> None:
         self._stop_reason = why
-        self._batch_done.set()
+        self._changed.set()
         self._inbox.close()
         if self._timer is not None:
             self._timer.cancel()

@@ -28,7 +28,7 @@ from weaveipam.daemon.http.controller_report import routes as controller_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.http.netbox_report import routes as netbox_routes
-from weaveipam.daemon.http.routes import WAIT_FOR_BATCH, WaitForBatch
+from weaveipam.daemon.http.routes import CHANGE_WAITER, WaitForChange
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor
@@ -54,7 +54,7 @@ TOKENS_NAME = "http-tokens.json"
 class ApiSources(NamedTuple):
     """The data sources for the HTTP API's long-polling routes and for its checks."""
 
-    wait_for_batch: WaitForBatch
+    wait_for_change: WaitForChange
     announcements: PollAnnouncements
     changes: RecentChanges
     pool_changes: RecentPools
@@ -71,7 +71,7 @@ class ApiSources(NamedTuple):
 
         `netbox` is not attached. Its route exists only on the Unix socket, and gets the report directly.
         """
-        app[WAIT_FOR_BATCH], app[ANNOUNCEMENTS] = self.wait_for_batch, self.announcements
+        app[CHANGE_WAITER], app[ANNOUNCEMENTS] = self.wait_for_change, self.announcements
         app[CHANGES], app[POOL_CHANGES] = self.changes, self.pool_changes
         app[FIND], app[AUDIT], app[FIND_RESTARTING] = self.find, self.audit, self.find_restarting
         app[PREVIEW] = self.preview

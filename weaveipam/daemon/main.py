@@ -287,7 +287,7 @@ def _resolve_identity(
 
 def _api_sources(driver: Driver, kubernetes: KubernetesParts) -> ApiSources:
     return ApiSources(
-        driver.wait_for_batch,
+        driver.wait_for_change,
         kubernetes.announcements,
         driver.changes,
         driver.pool_changes,

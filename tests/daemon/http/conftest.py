@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from weaveipam.daemon.http.application import application, serve
-from weaveipam.daemon.http.routes import WAIT_FOR_BATCH
+from weaveipam.daemon.http.routes import CHANGE_WAITER
 
 
 @pytest.fixture
@@ -20,8 +20,8 @@ async def client(daemon: Any, tmp_path: Path) -> AsyncIterator[aiohttp.ClientSes
     listening = socket.socket(socket.AF_UNIX)
     listening.bind(str(tmp_path / "api.sock"))
     api = application(daemon.ask, _metrics)
-    if hasattr(daemon, "wait_for_batch"):
-        api[WAIT_FOR_BATCH] = daemon.wait_for_batch
+    if hasattr(daemon, "wait_for_change"):
+        api[CHANGE_WAITER] = daemon.wait_for_change
     runner = await serve(api, [listening])
     connector = aiohttp.UnixConnector(str(tmp_path / "api.sock"))
     async with aiohttp.ClientSession("http://daemon", connector=connector) as session:

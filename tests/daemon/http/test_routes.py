@@ -44,7 +44,7 @@ class Daemon:
         self.asked.put_nowait(request)
         return self.response
 
-    async def wait_for_batch(self) -> None:
+    async def wait_for_change(self, *_watched: object) -> None:
         """Returns when the node had an input, as the driver does."""
         await self.busy.wait()
 

@@ -29,13 +29,13 @@ from weaveipam.daemon.http.documents import (
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, long_reply, reply
-from weaveipam.daemon.http.routes import WAIT_FOR_BATCH
+from weaveipam.daemon.http.routes import CHANGE_WAITER
 
 PAGE = 1000
 """The most allocation changes in one response."""
 
 CHANGES: web.AppKey[RecentChanges] = web.AppKey("changes", RecentChanges)
-"""The application key for the allocation feed. `/v1/changes` requires both this key and `WAIT_FOR_BATCH`."""
+"""The application key for the allocation feed. `/v1/changes` requires both this key and `CHANGE_WAITER`."""
 POOL_CHANGES: web.AppKey[RecentPools] = web.AppKey("pool changes", RecentPools)
 """The application key for the pool feed, which `/v1/changes/pools` requires."""
 
@@ -80,7 +80,7 @@ async def _get_allocation_changes(request: web.Request, query: Fields) -> web.Re
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while after == feed.position() and not feed.ended:
-                    await request.app[WAIT_FOR_BATCH]()
+                    await request.app[CHANGE_WAITER]()
     page = feed.after(after or feed.position(), PAGE)
     if page is None:
         detail = (

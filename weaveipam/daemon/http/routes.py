@@ -11,9 +11,8 @@ import asyncio
 import contextlib
 import json
 import secrets
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, Protocol
 
 from aiohttp import web
 
@@ -33,9 +32,13 @@ POSITIONS_MAX = 8
 """The most views that are remembered for `/v1/routes/changes`. They share their unchanged members."""
 
 
-WaitForBatch: TypeAlias = Callable[[], Awaitable[None]]
-"""A function that waits until the node's state may have changed."""
-WAIT_FOR_BATCH: web.AppKey[WaitForBatch] = web.AppKey("turned")
+class WaitForChange(Protocol):
+    """A function that waits until the node's state may have changed. See `Driver.wait_for_change`."""
+
+    async def __call__(self, *watched: tuple[GetRouting, Response]) -> None: ...
+
+
+CHANGE_WAITER: web.AppKey[WaitForChange] = web.AppKey("turned")
 """The application key for that function. Without it, the node is polled every `POLL_INTERVAL_S` seconds."""
 
 
@@ -101,7 +104,7 @@ class _Handlers:
         self, request: web.Request, routing_request: GetRouting, seen: RoutingView | None, deadline: float
     ) -> Response:
         """Returns the node's response as soon as it differs from `seen`, or at `deadline` (loop time)."""
-        wait_for_change = request.app.get(WAIT_FOR_BATCH, _return_immediately)
+        wait_for_change = request.app.get(CHANGE_WAITER, _return_immediately)
         loop = asyncio.get_running_loop()
         while True:
             polled_at = loop.time()
@@ -110,7 +113,7 @@ class _Handlers:
                 return response
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
-                    await wait_for_change()
+                    await wait_for_change((routing_request, response))
                     await asyncio.sleep(polled_at + POLL_INTERVAL_S - loop.time())
 
     async def _serialize(self, routing_request: GetRouting, response: RoutingView) -> _Serialized:
@@ -126,8 +129,8 @@ class _Handlers:
         return serialized
 
 
-async def _return_immediately() -> None:
-    """Returns immediately. This is the default for `WAIT_FOR_BATCH`, and makes the handler poll the node."""
+async def _return_immediately(*_watched: tuple[GetRouting, Response]) -> None:
+    """Returns immediately. As the default for `CHANGE_WAITER`, it makes the handler poll the node."""
 
 
 def member_changes(

@@ -77,6 +77,7 @@ rules:
       - ipclaims.ipam.metal3.io
       - networkinstances.ipam.resource.nephio.org
     verbs: [list, watch]
+  # To notice when the admission webhook is installed.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [validatingwebhookconfigurations]
     resourceNames: [weaveipam-webhook]

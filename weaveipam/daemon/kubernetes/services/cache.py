@@ -252,26 +252,30 @@ class ServiceCache:
                 async with contextlib.aclosing(start(self._client, kind, namespace, fields=fields)) as stream:
                     async for changes in stream:
                         note(changes)
+                        is_news = changes.version or self._pending or self.last_error
                         is_listed = True
                         self.last_error, self.is_forbidden, self._is_disabled = "", False, False
-                        self._changed()
+                        if is_news:
+                            self._changed()
             await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
 
     def _note_services(self, changes: Changes) -> None:
         services = self._services = self._services or {}
         announced = {item["service"].name: item["service"] for item in changes.items if "service" in item}
         names = services.keys() if changes.version else {*map(_name_of, (*changes.items, *changes.deleted))}
-        removed = names - announced.keys()
+        removed = [name for name in names if name in services and name not in announced]
         for name in removed:
-            services.pop(name, None)
+            del services[name]
         services.update(announced)
-        self._pending.update(announced, removed)
+        # The other Services become pending when their endpoints have been listed.
+        self._pending.update(filter(self._endpoints.is_listed, announced), removed)
         self._endpoints.update_wanted(announced, removed)
         self._allowed.set()
 
     def _note_servers(self, changes: Changes) -> None:
         self._servers = self._servers or {}
         changes.apply_to(self._servers)
+        self._changed()
 
 
 def _name_of(item: Object) -> str:

@@ -23,10 +23,12 @@ from weaveipam.kube.watch import Changes
 SERVICE_NAME = "kubernetes.io/service-name"
 """The label that links an EndpointSlice to its Service, also for kube-proxy."""
 NAMES_MAX = 100
+"""The maximum number of Service names in one watch, which keeps the URL below 8 kB."""
+RECENT_MAX = 10
 """
-The maximum number of Service names in one watch.
+The maximum number of names in the watch that new Services join first.
 
-This keeps the URL below 8 kB, and limits how many EndpointSlices are listed again when a Service is added.
+Adding a name to a watch lists all its EndpointSlices again, so the large watches take names only in groups.
 """
 PAUSE_S = 1.0
 """Minimum seconds between two replacements of a watch, so that a burst of new Services shares one list."""
@@ -46,7 +48,10 @@ class _Batch:
 
     names: frozenset[str] = frozenset()
     """The Service names whose EndpointSlices are in `slices`."""
-    slices: dict[str, Object] = field(default_factory=dict)
+    slices: dict[str, dict[str, Object]] = field(default_factory=dict)
+    """The EndpointSlices by Service and then UID."""
+    services: dict[str, str] = field(default_factory=dict)
+    """The Service of each EndpointSlice, by UID."""
     version: str = ANY_VERSION
     task: asyncio.Task[None] | None = None
 
@@ -58,18 +63,22 @@ class EndpointCache:
     Args:
         watch: Runs one watch of EndpointSlices.
         changed: Called with the Services, as `NAMESPACE/NAME`, for which `attach` may have a new result.
+        pause_s: Minimum seconds between two replacements of a watch.
     """
 
-    def __init__(self, watch: Watch, changed: Callable[[Iterable[str]], None]) -> None:
+    def __init__(
+        self, watch: Watch, changed: Callable[[Iterable[str]], None], pause_s: float = PAUSE_S
+    ) -> None:
+        self._pause_s = pause_s
         self._watch = watch
         self._changed = changed
         self._wanted: dict[str, set[str]] = {}
         """The Services to watch, by their names without a namespace."""
         self._batches: list[_Batch] = []
-        self._listed: set[str] = set()
-        """The `names` of all batches."""
-        self._slices: dict[str, dict[str, Object]] = {}
-        """The EndpointSlices of all batches, by Service and then UID."""
+        self._recent = _Batch()
+        """The batch of the newest Services. It is not in `_batches`."""
+        self._listed: dict[str, _Batch] = {}
+        """The batch that has most recently listed each name."""
         self._due = asyncio.Event()
         self._initial: Collection[str] | None = None
         """The initial Service names whose endpoints have not been listed yet. None until `follow` has run."""
@@ -82,22 +91,30 @@ class EndpointCache:
     def update_wanted(self, added: Iterable[str], removed: Iterable[str]) -> None:
         """Schedules the watches for new Services, and their end for others. Both are `NAMESPACE/NAME`."""
         for name in added:
+            if _short_name(name) not in self._wanted:
+                self._due.set()
             self._wanted.setdefault(_short_name(name), set()).add(name)
         for name in removed:
-            namesakes = self._wanted.get(_short_name(name), set())
-            namesakes.discard(name)
-            if not namesakes:
-                self._wanted.pop(_short_name(name), None)
-        self._due.set()
+            if namesakes := self._wanted.get(_short_name(name)):
+                namesakes.discard(name)
+                if not namesakes:
+                    del self._wanted[_short_name(name)]
+                    self._due.set()
+
+    def is_listed(self, service: str) -> bool:
+        """Returns whether the endpoints of a Service, `NAMESPACE/NAME`, are known."""
+        return _short_name(service) in self._listed
 
     def attach(self, service: AnnouncedService) -> AnnouncedService | None:
         """Returns a Service with its endpoints, or None until they are listed, so it delays no other."""
-        if _short_name(service.name) not in self._listed:
+        batch = self._listed.get(_short_name(service.name))
+        if batch is None:
             return None
-        return _with_endpoints(service, self._slices.get(service.name, {}).values())
+        return _with_endpoints(service, batch.slices.get(service.name, {}).values())
 
     async def follow(self) -> None:
         """Keeps the watches up to date until cancelled. Start it after the Services are listed."""
+        self._due.set()
         async with asyncio.TaskGroup() as group:
             while await self._due.wait():
                 self._due.clear()
@@ -105,9 +122,9 @@ class EndpointCache:
                 if self._initial is None:
                     self._initial = wanted
                 self._drop_unused(wanted)
-                if missing := sorted(wanted - self._listed):
+                if missing := wanted.difference(self._listed):
                     await self._add(group, missing, wanted)
-                    await asyncio.sleep(PAUSE_S)
+                    await asyncio.sleep(self._pause_s)
 
     def _drop_unused(self, wanted: frozenset[str]) -> None:
         """
@@ -115,44 +132,50 @@ class EndpointCache:
 
         An unused name in another watch stays in its selector, because removing it would cost a new list.
         """
-        for batch in self._batches:
-            if batch.task is not None and batch.names.isdisjoint(wanted):
-                batch.task.cancel()
-                self._clear(batch)
+        for batch in (*self._batches, self._recent):
+            if batch.names.isdisjoint(wanted):
+                self._close(batch)
         self._batches = [batch for batch in self._batches if batch.names]
 
-    async def _add(self, group: asyncio.TaskGroup, missing: list[str], wanted: frozenset[str]) -> None:
-        """
-        Adds the `missing` names by replacing watches that have room, or by starting new ones.
-
-        The EndpointSlices of a replaced watch stay in use until the new list has arrived.
-        """
-        while missing:
+    async def _add(self, group: asyncio.TaskGroup, missing: frozenset[str], wanted: frozenset[str]) -> None:
+        """Adds the `missing` names to the recent batch or, if it overflows, moves all to the others."""
+        recent = missing | (self._recent.names & wanted)
+        if len(recent) <= RECENT_MAX:
+            await self._replace_watch(group, self._recent, recent)
+            return
+        rest = sorted(recent - missing) + sorted(missing)
+        while rest:
             batch = next((batch for batch in self._batches if len(batch.names & wanted) < NAMES_MAX), None)
             if batch is None:
                 self._batches.append(batch := _Batch())
             current_names = batch.names & wanted
             room = NAMES_MAX - len(current_names)
-            names, missing = current_names.union(missing[:room]), missing[room:]
-            if batch.task is not None:
-                batch.task.cancel()
-            selector, listed = _selector(names), asyncio.Event()
-            note = partial(self._apply_changes, batch, names, listed)
-            batch.task = group.create_task(self._watch(selector, batch.version, note))
-            await listed.wait()
+            await self._replace_watch(group, batch, current_names.union(rest[:room]))
+            rest = rest[room:]
+        self._close(self._recent)
+
+    async def _replace_watch(self, group: asyncio.TaskGroup, batch: _Batch, names: frozenset[str]) -> None:
+        """Makes a batch watch `names`, and waits for their list. Until then, the old slices stay in use."""
+        for replaced in (batch, self._recent):
+            if replaced.task is not None:
+                replaced.task.cancel()
+        # The list must not be older than anything that is already known about these names.
+        version, listed = max(batch.version, self._recent.version, key=int), asyncio.Event()
+        note = partial(self._apply_changes, batch, names, listed)
+        batch.task = group.create_task(self._watch(_selector(names), version, note))
+        await listed.wait()
 
     def _apply_changes(
         self, batch: _Batch, names: frozenset[str], listed: asyncio.Event, changes: Changes
     ) -> None:
         if changes.version:
-            self._clear(batch)
-            self._set_names(batch, names)
+            self._reset(batch, names)
         for part in (*changes.deleted, *changes.items):
             self._remove_slice(batch, part["metadata"]["uid"])
         for part in changes.items:
-            uid = part["metadata"]["uid"]
-            batch.slices[uid] = self._slices.setdefault(part["service"], {})[uid] = part
-            self._changed([part["service"]])
+            uid, service = part["metadata"]["uid"], part["service"]
+            batch.slices.setdefault(service, {})[uid], batch.services[uid] = part, service
+            self._changed([service])
         batch.version = (
             changes.version or (changes.items or changes.deleted)[0]["metadata"]["resourceVersion"]
         )
@@ -160,24 +183,28 @@ class EndpointCache:
             self._initial = set(self._initial) - names
         listed.set()
 
-    def _clear(self, batch: _Batch) -> None:
-        for uid in [*batch.slices]:
-            self._remove_slice(batch, uid)
-        self._set_names(batch, frozenset())
+    def _close(self, batch: _Batch) -> None:
+        if batch.task is not None:
+            batch.task.cancel()
+        self._reset(batch, frozenset())
+        batch.version = ANY_VERSION
 
-    def _set_names(self, batch: _Batch, names: frozenset[str]) -> None:
-        self._listed -= batch.names
-        self._listed |= names
-        self._changed(service for name in batch.names ^ names for service in self._wanted.get(name, ()))
-        batch.names = names
+    def _reset(self, batch: _Batch, names: frozenset[str]) -> None:
+        """Empties a batch, and makes it responsible for `names`."""
+        dropped = {name for name in batch.names - names if self._listed.get(name) is batch}
+        for name in dropped:
+            del self._listed[name]
+        self._listed.update(dict.fromkeys(names, batch))
+        batch.names, batch.slices, batch.services = names, {}, {}
+        self._changed(service for name in names | dropped for service in self._wanted.get(name, ()))
 
     def _remove_slice(self, batch: _Batch, uid: str) -> None:
-        if uid not in batch.slices:
+        service = batch.services.pop(uid, None)
+        if service is None:
             return
-        service = batch.slices.pop(uid)["service"]
-        del self._slices[service][uid]
-        if not self._slices[service]:
-            del self._slices[service]
+        del batch.slices[service][uid]
+        if not batch.slices[service]:
+            del batch.slices[service]
         self._changed([service])
 
 

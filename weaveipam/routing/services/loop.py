@@ -5,7 +5,7 @@ The report is called the *node profile*, and describes the host's links, address
 From the profiles of all nodes, the daemon elects the node that announces each Service address, and responds
 with one `Choice` per address. The loop then adds or removes the addresses in the kernel.
 
-Addresses are renewed only after the daemon has responded. Without its daemon, a node does not learn of
+Addresses are renewed only just after the daemon has responded. Without its daemon, a node does not learn of
 changes, so its addresses must expire and let other nodes take over.
 
 The daemon responds with only the choices that have changed, and only those addresses are reconciled. The
@@ -46,6 +46,8 @@ WAIT_S = 10.0
 """The maximum seconds between reports to the daemon. Each response renews the addresses."""
 IDLE_S = 30.0
 """The maximum seconds between reports while there are no Service addresses."""
+REUSE_S = 4.0
+"""Seconds for which a response also serves the timers of probes and announcements, unless it is outdated."""
 _PAUSE_S = 0.5
 """Seconds to wait before retrying while the daemon is unreachable."""
 _REFUSED_S = 2.0
@@ -80,6 +82,11 @@ class Announcer:
         self._update_routes = update_routes
         self._update_rules = update_rules
         self._response: Any = {"version": None, "members": "", "addresses": [], "watched": []}
+        self._reported: NodeProfile | None = None
+        """The profile that `_response` is based on."""
+        self._reusable_until = -math.inf
+        self._polled_version: str | None = None
+        """The latest version that the long poll has seen, or None while it fails."""
         self._choices = Choices()
         self._changed: set[Address] = set()
         """The addresses whose latest choices have not been applied yet."""
@@ -149,13 +156,13 @@ class Announcer:
 
     def _poll_daemon(self) -> None:
         """Long-polls the daemon on behalf of the loop, so that the loop can also wait for kernel events."""
-        version = since = None
+        since = None
         while True:
             try:
-                response = self._client.announcements(version, IDLE_S, since)
-                version, since = response["version"], next_since(response)
+                response = self._client.announcements(self._polled_version, IDLE_S, since)
+                self._polled_version, since = response["version"], next_since(response)
             except DaemonError:
-                version = since = None
+                self._polled_version = since = None
                 time.sleep(_PAUSE_S)
             else:
                 self._wake_loop()
@@ -237,22 +244,33 @@ class Announcer:
         return True
 
     def _reconcile(self, holder: AddressHolder, changes: LinkEvents) -> None:
-        """Reports the node profile to the daemon, and applies its response."""
+        """Applies the daemon's response to the current node profile."""
         profile = self._read_profile(holder)
+        if self._needs_report(profile) and not self._report(profile, holder, changes):
+            self._due_at = 0.0
+            return
+        self._due_at = self._apply_choices(holder) if self._response["known"] else math.inf
+
+    def _needs_report(self, profile: NodeProfile) -> bool:
+        is_outdated = profile != self._reported or self._polled_version != self._response["version"]
+        return is_outdated or time.monotonic() >= self._reusable_until
+
+    def _report(self, profile: NodeProfile, holder: AddressHolder, changes: LinkEvents) -> bool:
+        """Sends the profile, and takes the response. Returns False if the profile has changed meanwhile."""
+        self._reported, self._reusable_until = None, time.monotonic() + REUSE_S
         # Formatting all held addresses again would take longer than the rest of the iteration.
         report = profile_to_document(profile._replace(held=frozenset())) | {"held": [*holder.local.values()]}
         response = self._client.report_profile(report, self._choices.since)
         self._changed |= self._choices.update(response)
-        # If the profile has changed meanwhile, the response is stale.
         self._consume(holder, changes)
-        if self._read_profile(holder) != profile:
-            self._due_at = 0.0
-            return
+        may_differ = time.monotonic() >= self._read_due_at or self._with_probes(profile, holder) != profile
+        if may_differ and self._read_profile(holder) != profile:
+            return False
         if response["members"] != self._response["members"]:
             holder.repeat_arp(time.monotonic())
-        self._response = response
+        self._response, self._reported = response, profile
         self._update_targets(holder)
-        self._due_at = self._apply_choices(holder) if response["known"] else math.inf
+        return True
 
     def _apply_choices(self, holder: AddressHolder) -> float:
         """Applies the choices to the kernel. Returns the time at which to call it again."""
@@ -315,7 +333,7 @@ class Announcer:
         reads_addresses = now >= self._read_due_at
         profile = holder.read_profile(now, reads_addresses=reads_addresses)
         if reads_addresses:
-            self._read_at = now
+            self._read_at, self._reusable_until = now, -math.inf
         # The host can acquire a Service address as its own while the daemon is down.
         own, self.own = self.own, holder.assigned.own
         if self.ports is not None and self.own != own:
@@ -327,6 +345,10 @@ class Announcer:
             before, self.exported = self.exported, holder.assigned.remote_prefixes()
             if self.exported != before:
                 self._update_routes()
+        return self._with_probes(profile, holder)
+
+    def _with_probes(self, profile: NodeProfile, holder: AddressHolder) -> NodeProfile:
+        """Returns the profile with the latest findings of the other threads."""
         probe_results = self._nodes.probe_results
         return profile._replace(
             unproxied=self._unproxied,

@@ -137,3 +137,28 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
             is_ready.set()
             await loop.poll(profile(1), None, 0)
             await until(lambda: gossip.profiles["a"] == encode_profile(profile(1), 999))
+
+
+async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:
+    """A report that only fetches the result asks the node nothing, unless the report or an input differs."""
+    service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
+    write_snapshot(tmp_path / FILE_NAME, Snapshot([service]))
+    gossip, requests = Gossip(a=profile(1), b=profile(2)), []
+
+    async def ask(request: Request) -> Response:
+        requests.append(request)
+        return await gossip.ask(request)
+
+    async def elects(report: NodeProfile) -> bool:
+        requests.clear()
+        await loop.poll(report, None, 0)
+        return bool(requests)
+
+    async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
+        loop = ElectionLoop(client, "a", tmp_path, ask)
+        async with in_background(loop.follow()):
+            # The failure of the API client is an input too, and can coincide with a report.
+            assert sum([await elects(profile(1)) for _ in range(20)]) < 5
+            assert await elects(profile(3))
+            loop.note_revision()
+            assert await elects(profile(3))

@@ -17,7 +17,7 @@ from pathlib import Path
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import NodeProfile
-from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests import Ask, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import (
     FormationStatus,
@@ -97,6 +97,7 @@ class ElectionLoop:
         """The inputs of the latest step."""
         self._stepped = asyncio.Condition()
         """Its lock is held during each step, because the step changes `_state` in another thread."""
+        self._is_electing = False
         self._outage_count: int | None = None
         self._outages = OutageTimer()
 
@@ -151,7 +152,7 @@ class ElectionLoop:
             wait_s: Seconds to wait for a response with a different version.
             since: The version since which the client wants the changes, or None for all addresses.
         """
-        if report is not None:
+        if report is not None and not self._acknowledge(report):
             self._report = report, time.monotonic()
             self._new_report.set()
             self._due.set()
@@ -162,6 +163,12 @@ class ElectionLoop:
                 async with asyncio.timeout(wait_s):
                     await self._stepped.wait_for(lambda: self._state.table.version != after)
             return self._state.table.encode(since)
+
+    def _acknowledge(self, report: NodeProfile) -> bool:
+        """Accepts a report without an election if no input has changed. Returns whether it has done so."""
+        if self._is_electing or self._due.is_set() or report != self._inputs.report:
+            return False
+        return self._state.acknowledge(self._inputs, time.monotonic())
 
     async def read_view(self) -> ClusterView:
         """Returns the nodes as a new election sees them."""
@@ -179,8 +186,9 @@ class ElectionLoop:
             while True:
                 self._new_report.clear()
                 self._due.clear()
-                began_s = time.process_time()
+                began_s, self._is_electing = time.process_time(), True
                 wake_at = await self._run_election()
+                self._is_electing = False
                 await _wait(self._new_report, PAUSE_FACTOR * (time.process_time() - began_s))
                 await _wait(self._due, wake_at - time.monotonic())
 
@@ -225,11 +233,14 @@ class ElectionLoop:
         last, calico = self._inputs, self.calico()
         services, servers = self._take_changes()
         is_enabled = not self._services.is_forbidden or self._will_have_services(services or {})
-        pools = await self._ask(GetServicePools())
+        # After Services are disabled, fetch the members once more to withdraw this node's profile.
+        if is_enabled or last.is_enabled:
+            pools, members = await self._read_pools_and_members()
+        else:
+            pools, members = await self._ask(GetServicePools()), MemberList(())
         return Inputs(
             services,
-            # After Services are disabled, fetch the members once more to withdraw this node's profile.
-            await self._read_members() if is_enabled or last.is_enabled else MemberList(()),
+            members,
             pools if isinstance(pools, ServicePools) else last.pools,
             *self._report,
             is_ready=self._is_ready(),
@@ -254,13 +265,16 @@ class ElectionLoop:
     def _will_have_services(self, changes: Mapping[str, AnnouncedService | None]) -> bool:
         return any(changes.values()) or any(name not in changes for name in self._state.results.services)
 
-    async def _read_members(self) -> MemberList | None:
-        """Returns the members, or their changes since the last step. None if this daemon has no cluster."""
+    async def _read_pools_and_members(self) -> tuple[Response, MemberList | None]:
+        """Returns the response to `GetServicePools`, and `Inputs.members` for the next step."""
         after = self._inputs.members.revision if self._inputs.members else None
-        node, response = await self._ask(GetFormationStatus()), await self._ask(GetMembers(after))
-        if isinstance(node, FormationStatus) and node.cluster_id and isinstance(response, MemberList):
-            return response
-        return None
+        # Concurrent requests share one batch of the driver.
+        pools, node, members = await asyncio.gather(
+            self._ask(GetServicePools()), self._ask(GetFormationStatus()), self._ask(GetMembers(after))
+        )
+        if isinstance(node, FormationStatus) and node.cluster_id and isinstance(members, MemberList):
+            return pools, members
+        return pools, None
 
 
 async def _wait(event: asyncio.Event, timeout_s: float) -> None:

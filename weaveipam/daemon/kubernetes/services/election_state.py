@@ -52,6 +52,8 @@ Seconds that a newly started daemon waits for a report before it publishes that 
 """
 REPORT_DELAY_MAX_S = 7.0
 """Seconds that `weaveipam routes` has to report after the election result changes, or it counts as down."""
+REPORT_FRESH_S = 8.0
+"""Seconds after a report during which an equal report needs no step. Periodic reports are further apart."""
 REPORT_TIMEOUT_S = 40.0
 """
 Seconds without any report after which `weaveipam routes` counts as down.
@@ -195,6 +197,18 @@ class ElectionState:
         if own is None and inputs.is_enabled:
             profile = _interim_profile(members.published or b"", is_ready=inputs.is_ready)
         return Outcome(None if members.published in (None, profile) else profile, self._wake_at(inputs, now))
+
+    def acknowledge(self, inputs: Inputs, now: float) -> bool:
+        """
+        Notes that `weaveipam routes` has repeated the report in the latest `inputs`, and gets the `table`.
+
+        Returns False, and notes nothing, if the report needs a step instead.
+        """
+        fresh_until = min(inputs.reported_at + REPORT_FRESH_S, self._routes_down_at(inputs))
+        if now >= fresh_until or not self.results.services:
+            return False
+        self._reported, self._changed_at = (inputs.reported_at, self.table.version), math.inf
+        return True
 
     def _find_declined(self, own: NodeProfile | None, proxy: ProxyStatus) -> Mapping[Address, str]:
         if own is None or not self._prefers_others(proxy):

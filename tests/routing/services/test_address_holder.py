@@ -277,6 +277,25 @@ def test_watching_for_conflicts_needs_no_work_for_each_address(segments: Segment
     assert not node.holder.conflict_watch.sockets
 
 
+def test_unrelated_arp_does_not_reach_the_process(segments: Segments, node: Node) -> None:
+    """The kernel passes on only the ARP packets of the held addresses, including one that was added later."""
+    choices = [local(address, probes=True) for address in ("172.30.0.199", V4)]
+    node.until(node.held, choices[0])
+    node.until(lambda: len(node.held()) == 2, *choices)
+    (sockets,) = node.holder.conflict_watch.sockets.values()
+    senders = [ip_address(f"172.30.0.{number}") for number in (198, 201, 199, 200)]
+
+    other = segments.add("other", 0, 2)
+    assert ping(node.namespace, "fd30::2", 30) is not None
+    within(other, lambda: announce_addresses(socket.if_nametoindex("eth0"), senders))
+
+    heard: set[object] = set()
+    while not heard >= {*senders[2:]} and select.select([sockets], [], [], 60)[0]:
+        heard.update(address for address, _ in sockets.responses())
+    assert heard == {*senders[2:]}
+    node.reconcile(now=time.monotonic())
+
+
 def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> None:
     """An address that the previous node still has is taken if the daemon decides so."""
     ip(segments.add("other", 0, 2), f"address add {V4}/24 dev eth0")

@@ -60,9 +60,20 @@ class ConflictWatch:
         self._counts = +self._counts  # drops the zeros
         for key in self.sockets.keys() - self._counts.keys():
             self.sockets.pop(key).close()
-        for device, version in self._counts.keys() - self.sockets.keys():
+        for key in self._counts:
             with suppress(OSError):  # the probes report a missing capability
-                self.sockets[device, version] = ProbeSockets(if_indextoname(device), version)
+                self._listen(*key, devices if key in self.sockets else self._devices)
+
+    def _listen(self, device: int, version: int, devices: Mapping[Address, Collection[int]]) -> None:
+        """Lets a link's socket receive the packets for these addresses too, but not all the segment's ARP."""
+        sockets = self.sockets.pop((device, version), None) or ProbeSockets(if_indextoname(device), version)
+        try:
+            if addresses := [key for key in devices if key.version == version and device in devices[key]]:
+                sockets.listen_for(addresses)
+        except OSError:
+            sockets.close()  # its filter would hide conflicts, so the next `watch` starts over
+            raise
+        self.sockets[device, version] = sockets
 
     def read(self, own: Collection[str], now: float) -> bool:
         """Reads pending packets, except those from the MACs in `own`. Returns whether a suspect is new."""

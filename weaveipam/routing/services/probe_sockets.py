@@ -193,19 +193,32 @@ class ProbeSockets:
     def __init__(self, device: str, version: int, *, only_replies: bool = False) -> None:
         """With `only_replies`, the kernel filters out ARP requests, which could otherwise fill the buffer."""
         self._name = device
+        self._senders: tuple[int, ...] = ()
+        """The lowest and the highest address that `listen_for` was called with."""
         self._is_arp = version == IPv4Address(0).version
         with ExitStack() as stack:
             self._link = stack.enter_context(
                 socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, 0)
             )
             if only_replies or not self._is_arp:
-                steps = _ONLY_REPLIES if self._is_arp else _ONLY_ADVERTISEMENTS
-                program = array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
-                descriptor = struct.pack("HP", len(steps), program.buffer_info()[0])
-                self._link.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, descriptor)
+                self._attach_filter(_ONLY_REPLIES if self._is_arp else _ONLY_ADVERTISEMENTS)
             self._link.bind((self._name, ARP if self._is_arp else IPV6))
             self._hardware: bytes = self._link.getsockname()[4]
             self.close = stack.pop_all().close
+
+    def listen_for(self, addresses: Collection[Address]) -> None:
+        """Drops ARP packets in the kernel unless their sender is within the span of all addresses so far."""
+        numbers = (*self._senders, *map(int, addresses))
+        lowest, highest = senders = min(numbers), max(numbers)
+        if self._is_arp and senders != self._senders:
+            compare_sender = ((0x20, 0, 0, 14), (0x35, 0, 2, lowest), (0x25, 1, 0, highest))
+            self._attach_filter((*compare_sender, (0x06, 0, 0, ARP_PACKET.size), (0x06, 0, 0, 0)))
+            self._senders = senders
+
+    def _attach_filter(self, steps: Collection[tuple[int, int, int, int]]) -> None:
+        program = array("B", b"".join(struct.pack("HBBI", *step) for step in steps))
+        descriptor = struct.pack("HP", len(steps), program.buffer_info()[0])
+        self._link.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, descriptor)
 
     def fileno(self) -> int:
         """Returns the descriptor that becomes readable when `responses` has packets."""

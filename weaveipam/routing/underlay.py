@@ -231,24 +231,47 @@ def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
     """Yields the attributes of each default route, IPv4 before IPv6, and otherwise by ascending metric."""
     for family in FAMILIES.values():
         request = Request(RTM_GETROUTE, {"family": family, "table": _MAIN_TABLE})
-        # Byte 1 of an `rtmsg` is the prefix length, and byte 4 is the table.
-        entries = netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE)
-        routes = [attributes(entry, _ROUTE_BYTES) for entry in entries]
-        yield from sorted(routes, key=lambda values: struct.unpack("=I", values.get(_PRIORITY, bytes(4))))
+        yield from _by_metric(netlink.read(request, _is_default))
 
 
-def on_link_routes(netlink: Netlink) -> Iterator[tuple[int, Prefix]]:
-    """Yields the device index and the subnet of each configured route without a gateway, in any table."""
+def _is_default(entry: bytes) -> bool:
+    # Byte 1 of an `rtmsg` is the prefix length, and byte 4 is the table.
+    return entry[1] == 0 and entry[4] == _MAIN_TABLE
+
+
+def _by_metric(entries: Iterable[bytes]) -> list[dict[int, bytes]]:
+    routes = (attributes(entry, _ROUTE_BYTES) for entry in entries)
+    return sorted(routes, key=lambda values: struct.unpack("=I", values.get(_PRIORITY, bytes(4))))
+
+
+class LinkRoutes(NamedTuple):
+    """The unicast routes that show which networks the host's links lead to."""
+
+    defaults: list[dict[int, bytes]]
+    """The attributes of each default route, in the order of `default_routes`."""
+    on_link: list[tuple[int, Prefix]]
+    """The device index and the subnet of each configured route without a gateway, in any table."""
+
+
+def read_link_routes(netlink: Netlink, own_protocol: int) -> LinkRoutes:
+    """Reads the routes in one dump per IP version, without decoding our own routes to other nodes."""
 
     def is_subnet(entry: bytes) -> bool:
-        # Bytes 0, 1, 5 and 7 of an `rtmsg` are the family, the prefix length, the protocol and the type.
-        return 0 < entry[1] < HOST_LENGTHS.get(entry[0], 0) and entry[5] != _KERNEL and entry[7] == _UNICAST
+        # Bytes 0, 1 and 5 of an `rtmsg` are the family, the prefix length and the protocol.
+        return entry[5] not in (own_protocol, _KERNEL) and 0 < entry[1] < HOST_LENGTHS.get(entry[0], 0)
 
+    routes = LinkRoutes([], [])
     for family in FAMILIES.values():
-        for entry in netlink.read(Request(RTM_GETROUTE, {"family": family, "type": _UNICAST}), is_subnet):
+        request = Request(RTM_GETROUTE, {"family": family, "type": _UNICAST})
+        # Byte 7 is the type, by which old kernels do not filter.
+        entries = netlink.read(request, lambda it: (is_subnet(it) or _is_default(it)) and it[7] == _UNICAST)
+        routes.defaults.extend(_by_metric(filter(_is_default, entries)))
+        for entry in filter(is_subnet, entries):
             values = attributes(entry, _ROUTE_BYTES)
             if _DEVICE in values and _GATEWAY not in values and _VIA not in values:
-                yield struct.unpack("=i", values[_DEVICE])[0], ip_network((values[_DESTINATION], entry[1]))
+                (device,) = struct.unpack("=i", values[_DEVICE])
+                routes.on_link.append((device, ip_network((values[_DESTINATION], entry[1]))))
+    return routes
 
 
 def gateway_of(values: dict[int, bytes]) -> Address | None:

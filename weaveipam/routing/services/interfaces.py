@@ -17,7 +17,7 @@ from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
 from weaveipam.routing.netlink import Netlink, Request, attributes
 from weaveipam.routing.services.packets import ETHERNET
 from weaveipam.routing.sysctls import device_sysctl
-from weaveipam.routing.underlay import DeviceAddress, Interface, default_routes, gateway_of, on_link_routes
+from weaveipam.routing.underlay import DeviceAddress, Interface, gateway_of, read_link_routes
 
 CARRIER_S = 3.0
 """Seconds without a carrier before a link counts as down. TCP connections survive a shorter outage."""
@@ -118,10 +118,11 @@ class Interfaces:
             OSError: the kernel rejects a request.
         """
         if now >= self._routes_read_at + ROUTES_S:
-            hops, self._routes_read_at = list(_default_hops(self._netlink)), now
+            routes = read_link_routes(self._netlink, self._config.protocol)
+            hops, self._routes_read_at = list(_default_hops(routes.defaults)), now
             self.gateways = tuple(dict.fromkeys(gateway for _, gateway in hops if gateway is not None))
             self._default = hops[0][0] if hops else self._default
-            self._read_subnets(now)
+            self._note_subnets(routes.on_link, now)
         addresses: dict[int, list[Interface]] = {}
         for assigned in own:
             addresses.setdefault(assigned.device, []).append(assigned.interface)
@@ -147,10 +148,10 @@ class Interfaces:
         }
         self._down_at = {index: at for index, at in self._down_at.items() if index in links}
 
-    def _read_subnets(self, now: float) -> None:
-        """Reads the on-link routes. A missing one stays for now, as a network manager may be replacing it."""
+    def _note_subnets(self, routes: Iterable[tuple[int, Prefix]], now: float) -> None:
+        """Notes the on-link routes. A missing one stays for now, as a network manager may be replacing it."""
         kept = {route: min(until, now + RECOVERY_S) for route, until in self._routes.items() if now < until}
-        present = (route for route in on_link_routes(self._netlink) if not route[1].is_link_local)
+        present = (route for route in routes if not route[1].is_link_local)
         self._routes = kept | dict.fromkeys(present, math.inf)
 
     def _with_routes(self, link: Link, index: int) -> Link:
@@ -180,9 +181,9 @@ class Interfaces:
         return link._replace(state=state)
 
 
-def _default_hops(netlink: Netlink) -> Iterator[tuple[int, Address | None]]:
+def _default_hops(routes: Iterable[dict[int, bytes]]) -> Iterator[tuple[int, Address | None]]:
     """Yields the device index and the gateway of each next hop of the default routes, best route first."""
-    for values in default_routes(netlink):
+    for values in routes:
         if _DEVICE in values:
             yield struct.unpack("=i", values[_DEVICE])[0], gateway_of(values)
         rest = values.get(_MULTIPATH, b"")

@@ -85,6 +85,20 @@ async def test_services_get_every_address_while_a_node_is_down(any_kubeconfig: P
         await until_recorded(lan)
 
 
+async def test_concurrent_services_all_enter_the_ledger(any_kubeconfig: Path, tmp_path: Path) -> None:
+    """Services that wait for the ledger together lose no entry by sharing a write."""
+    async with pledging(any_kubeconfig, "ab", tmp_path, "concurrent") as lan:
+        cluster, lost = lan.cluster, lan.daemons[1]
+        wanted = {f"web-{number}": address for number, address in enumerate(lan.owned_by(lost))}
+        lost.kill()
+
+        await asyncio.gather(*(cluster.service(name, {STATIC: address}) for name, address in wanted.items()))
+        for name, address in wanted.items():
+            await cluster.served(name, address)
+
+        assert sorted(wanted.values()) == sorted((await lan.ledger()).unrecorded)
+
+
 async def test_a_partitioned_daemon_gives_no_service_address_to_another_client(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:

@@ -62,6 +62,8 @@ class ServiceLedger:
         source = Source(CONFIG_MAPS, namespace=manager.namespace, fields=f"metadata.name={NAME}")
         self._informer = controller.informer(source, optional=True)
         self._write_lock = asyncio.Lock()
+        self._waiting: list[AddressRange] = []
+        """The addresses of the `add` calls in progress."""
         self._read_lock = asyncio.Lock()
         self._required: Collection[Pledger] = ()
         """The daemons that must have pledged: each member, and each owner of addresses."""
@@ -115,21 +117,25 @@ class ServiceLedger:
         """
         Adds an address to the ledger, and returns whether it is now listed there.
 
-        The result is False if the address is not exclusive, or if the ledger is full.
+        The result is False if the address is not exclusive, or if the ledger is full. Concurrent calls share
+        a write, because each write sends all entries.
         """
-        async with self._write_lock:
-            await self._read_members()
-            texts = Ledger.of(self._config_map).unrecorded
-            if ip.address in texts:
-                return True
-            if not self._is_exclusive_cached(ip):
-                return False
-            # If a daemon has marked the pool as shared since the check above, this patch fails with a
-            # conflict.
-            await self._informer.patch(
-                self._config_map, {"data": {UNRECORDED: " ".join([*texts, ip.address])}}
-            )
-            return True
+        self._waiting.append(ip)
+        try:
+            async with self._write_lock:
+                await self._read_members()
+                return self.lists(ip) or await self._add_with_waiting(ip)
+        finally:
+            self._waiting.remove(ip)
+
+    async def _add_with_waiting(self, ip: AddressRange) -> bool:
+        if not self._is_exclusive_cached(ip):
+            return False
+        others = (other.address for other in self._waiting if self._is_exclusive_cached(other))
+        texts = [*dict.fromkeys((*Ledger.of(self._config_map).unrecorded, ip.address, *others))]
+        # If a daemon has marked the pool as shared since the checks above, this patch fails with a conflict.
+        await self._informer.patch(self._config_map, {"data": {UNRECORDED: " ".join(texts[:UNRECORDED_MAX])}})
+        return True
 
     async def prune(
         self, is_done: Callable[[AddressRange], bool], still_leads: Callable[[], Awaitable[bool]]

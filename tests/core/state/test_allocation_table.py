@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ring.address import Family, Range
-from weaveipam.core.protocol.values import Allocation, Assigned, RingId
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation, Assigned, RingId
 from weaveipam.core.state.allocation_table import AllocationTable
 
 V4 = RingId("default", Family.V4)
@@ -28,6 +28,19 @@ def test_found_by_key_and_by_every_address_of_a_block() -> None:
     assert [None, single, block, block, None] == found
     assert block == allocations.get("default", "net")
     assert allocations.get("other", "net") is None
+
+
+def test_pools_with_clients_other_than_services() -> None:
+    """A pool is listed for as long as it has an allocation that belongs to no Service."""
+    allocations, others = AllocationTable(), [allocation("a", 1), allocation("b", 2)]
+    for added in (*others, allocation("web", 3)._replace(labels=(MANAGED_BY_SERVICES,))):
+        allocations.add(added)
+
+    for removed in others:
+        assert "blue" in allocations.non_service
+        allocations.remove(removed)
+
+    assert not allocations.non_service
 
 
 def test_removed_allocations_are_gone() -> None:

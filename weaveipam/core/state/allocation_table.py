@@ -23,7 +23,7 @@ from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.history import Ending, Transition
-from weaveipam.core.protocol.values import Allocation, Loan, RingId, by_ring
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation, Loan, RingId, by_ring
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.receipts import Receipts
@@ -64,6 +64,8 @@ class AllocationTable:
         """
         The number of allocated addresses per pool that no client uses: those of idle names, and gateways.
         """
+        self.non_service: dict[str, int] = {}
+        """The number of allocated ranges that belong to no Service, for each pool that has any."""
         self.changed_names: PlaceQueue = {}
         """The queue of name addresses whose allocation was added or removed. `Replicator` drains it."""
         self.changed_durable: PlaceQueue = {}
@@ -313,6 +315,8 @@ class AllocationTable:
             by_start = self._by_start.setdefault(ring, {})
             assert address.range.start not in by_start, "an address is allocated twice"
             by_start[address.range.start] = allocation
+            if MANAGED_BY_SERVICES not in allocation.labels:
+                self.non_service[address.pool] = self.non_service.get(address.pool, 0) + 1
             self._sorted.pop(ring, None)
             if address.range.size > 1:
                 insort(self._block_starts.setdefault(ring, []), address.range.start)
@@ -325,7 +329,7 @@ class AllocationTable:
         addition.
         """
         self._record_transition(allocation, ending)
-        del self._by_key[allocation.network][allocation.key]
+        stored = self._by_key[allocation.network].pop(allocation.key)
         self.boots.pop((allocation.network, allocation.key), None)
         self.receipts.forget(allocation)
         self.share(allocation, ())
@@ -334,6 +338,10 @@ class AllocationTable:
         if _has_no_client(allocation):
             for assigned in allocation.client_addresses:
                 self.without_client[assigned.pool] -= assigned.range.size
+        if MANAGED_BY_SERVICES not in stored.labels:
+            for assigned in stored.addresses:
+                if count := self.non_service.pop(assigned.pool) - 1:
+                    self.non_service[assigned.pool] = count
         for ring, addresses in allocation.ranges:
             del self._by_start[ring][addresses.start]
             self._sorted.pop(ring, None)

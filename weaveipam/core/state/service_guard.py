@@ -64,6 +64,8 @@ class ServiceGuard:
         )
 
     def _has_other_clients(self, pool: Pool) -> bool:
+        if pool.name not in self._allocations.non_service:
+            return False  # the usual case, which must not cost time for each Service
         return any(
             MANAGED_BY_SERVICES not in allocation.labels
             and any(address.pool == pool.name for address in allocation.addresses)

@@ -16,7 +16,7 @@ from weaveipam.core.decisions.acceptor import Acceptor, AcceptorState, promise_r
 from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.candidacies import Candidacies
 from weaveipam.core.decisions.name_lists import NameLists
-from weaveipam.core.decisions.proposer import Proposer
+from weaveipam.core.decisions.proposer import CROWD_MIN, Proposer
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
 from weaveipam.core.protocol.effects import Reply, SendMessage, Step
@@ -379,6 +379,40 @@ def test_a_withdrawn_change_withholds_no_addresses() -> None:
     assert () == desk.acceptor.state.withheld
     assert desk.it.changes.first is not None
     assert 2 == desk.it.changes.first.request_id
+
+
+@pytest.mark.parametrize(
+    ("is_heard", "delay_s", "is_counted"), [(True, 2, True), (False, 2, False), (True, 6, False)]
+)
+def test_a_ballot_waits_for_a_responsive_owner(delay_s: float, *, is_heard: bool, is_counted: bool) -> None:
+    """An owner's promise counts for a while after the grace period, unless the owner seems to be down."""
+    desk = Desk()
+    config = replace(desk.acceptor.state.config, by_majority=True)
+    desk.acceptor.save(replace(desk.acceptor.state, config=config), 0.0)
+    desk.states = {peer: replace(state, config=config) for peer, state in desk.states.items()}
+    first = prepare_of(desk.it.change(1, ChangePool("p", BIRTH.pools[0], None, wait_s=900.0), 0.0))
+    withhold = prepare_of([step for peer in desk.states for step in desk.promises(peer, first)])
+
+    if is_heard:
+        desk.acceptor.hear(C, 0.0)
+    for peer in (B, DEAD):
+        desk.promises(peer, withhold)
+    desk.it.wake(delay_s)
+
+    assert is_counted == bool(sent(desk.promises(C, withhold, delay_s), Accept))
+
+
+def test_a_crowd_is_not_asked_again_while_it_responds() -> None:
+    """In a large cluster, the proposer retransmits only once the promises have stopped arriving."""
+    desk = Desk()
+    crowd = frozenset(Peer(f"n{number}", 1) for number in range(CROWD_MIN))
+    desk.acceptor.save(replace(desk.acceptor.state, roster=desk.acceptor.state.roster | crowd), 0.0)
+    asked = prepare_of(desk.it.change(1, ChangePool("q", None, OTHER, wait_s=900.0), 0.0))
+
+    desk.promises(B, asked, 0.9 * SETTINGS.repeat_s)
+
+    assert not sent(desk.it.wake(1.5 * SETTINGS.repeat_s), Prepare)
+    assert C.name in sent(desk.it.wake(2 * SETTINGS.repeat_s), Prepare)
 
 
 def test_a_late_change_is_withdrawn_before_its_timer() -> None:

@@ -153,7 +153,7 @@ class Attendance:
         spans = [span for request in requests if not request.is_made_by(command) for span in request.vacates]
         if not spans:
             return {}
-        owners = self._owners_of(spans)
+        owners = self.owners_of(spans)
         former_owners = owners.keys() & state.config.former_peers
         # A closed member may have transferred its addresses to any other member, so every unreachable member
         # is a possible owner of those addresses.
@@ -175,7 +175,7 @@ class Attendance:
                     awaited[member] = [*awaited.get(member, ()), *unconfirmed]
         return {member: merge_spans(awaited[member]) for member in awaited}
 
-    def _owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:
+    def owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:
         """Returns the parts of `spans` that each member owns according to the local rings."""
         spans_by_owner: dict[Peer, list[RingRanges]] = {}
         for span in spans:

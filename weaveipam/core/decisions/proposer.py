@@ -18,8 +18,9 @@ Three things interrupt that sequence:
 - A decision by any proposer ends the ballot; see `after_decision`.
 
 A majority of the electors is a quorum, but a decision can reassign more addresses if the other members have
-promised too. So the proposer waits for them during a short grace period. It starts no ballot for a change
-that needs an unreachable member, because that would delay the changes behind it.
+promised too. So the proposer waits for them during a short grace period, and longer for a responsive owner
+that a change needs. It starts no ballot for a change that needs an unreachable member, because that would
+delay the changes behind it.
 
 A removal has two steps. A member is *fenced* (ignored by the others) during the ballot that removes it, and
 is then *closed* until a decision reclaims its addresses. One decision can perform both steps. A pool change
@@ -75,6 +76,8 @@ from weaveipam.core.state.settings import AllocationSettings
 
 PAUSE_MAX = 8
 """The longest interval between retransmissions to unresponsive members, as a multiple of `repeat_s`."""
+CROWD_MIN = 64
+"""The number of members from which their promises can queue up at the proposer."""
 GAPS_PER_PAGE = 8
 """The number of unused name address ranges that one decision takes, as a multiple of `names_per_page`."""
 
@@ -113,6 +116,7 @@ class Proposer:
         """When to retransmit to the members that have not responded, or to start another ballot."""
         self._grace_until = math.inf
         """When the grace period for promises beyond a quorum ends; infinite if there is no such period."""
+        self._ballot_began_at = self._round_began_at = -math.inf
         self._recheck_at = math.inf
         """When to check again whether the owners that queued changes wait for are reachable."""
         self.attendance = Attendance(acceptor, settings, membership)
@@ -315,6 +319,7 @@ class Proposer:
             now
         )
         self._backoff.note_start(now)
+        self._ballot_began_at = now
         return self._send_prepare(now)
 
     def _send_prepare(self, now: float) -> list[Step]:
@@ -336,7 +341,7 @@ class Proposer:
             # Do not retry a rejected removal, because it could remove a daemon that restarts much later.
             return []
         self.progress.objections.pop(self._acceptor.me, None)
-        self._round = self.proposal.ballot.round
+        self._round, self._round_began_at = self.proposal.ballot.round, now
         self._retry.start(now)
         self._grace_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
         steps: list[Step] = [*self._acceptor.save(state, now)]
@@ -394,6 +399,9 @@ class Proposer:
             return []
         if promise.ballot == self.proposal.ballot:
             self._backoff.note_response(now)
+        if len(self.proposal.participants) >= CROWD_MIN:
+            # The missing responses may be queued behind this one, and a retransmission would multiply them.
+            self._retry.at = max(self._retry.at, now + self._settings.repeat_s)
         return self._lists.collect(header.sender, promise, self._count_promise, now)
 
     def _count_promise(self, member: Peer, promise: Promise, now: float) -> list[Step]:
@@ -416,7 +424,22 @@ class Proposer:
                 return all(map(self.attendance.is_present, needed))
         in_grace_period = now < self._grace_until < math.inf
         awaited = proposal.awaited - proposal.request.unreachable_name_owners
-        return in_grace_period and any(self.attendance.is_expected(member, now) for member in awaited)
+        if in_grace_period and any(self.attendance.is_expected(member, now) for member in awaited):
+            return True
+        return self._expects_owner(proposal, now)
+
+    def _expects_owner(self, proposal: Proposal, now: float) -> bool:
+        """
+        Returns whether the ballot lacks the promise of an owner that has been heard since the ballot began.
+
+        In a large cluster, such a promise can take longer than the grace period in every ballot.
+        """
+        if not proposal.vacates or now >= self._round_began_at + self._settings.recently_heard_s:
+            return False
+        return proposal.lacks_owners() and any(
+            owner not in proposal.promised and self._acceptor.heard_at(owner) >= self._ballot_began_at
+            for owner in self.attendance.owners_of(proposal.vacates)
+        )
 
     def _only_reclaims(self, now: float) -> bool:
         """Returns whether the ballot's only purpose is to reclaim the addresses of closed members."""

@@ -40,13 +40,6 @@ WRITES_MAX = 20
 """The most writes to one object during an operation, whatever the number of nodes."""
 RANGES = (SERVICE_RANGE, "198.18.200.0/24")
 """The range of the Service pool, and the range that is added and then removed."""
-REMOVAL_NODES_MAX = 100
-"""
-The largest cluster from whose pool the range is removed.
-
-With 1,000 mock members in one busy process, no ballot gets the promise of the range's owner.
-"""
-_REMOVAL = "A range is removed from a Service pool"
 
 
 def measure(bench: Bench, node_counts: Sequence[int] = NODE_COUNTS) -> list[Table]:
@@ -88,12 +81,10 @@ async def _measure(bench: Bench, count: int, directory: Path, lab: Lab) -> dict[
         operations: dict[str, Callable[[], Awaitable[None]]] = {
             "All daemons start on new nodes": clients.restart_all,
             "A range is added to a Service pool": partial(set_ranges, RANGES),
-            _REMOVAL: partial(set_ranges, RANGES[:1]),
+            "A range is removed from a Service pool": partial(set_ranges, RANGES[:1]),
             "Rolling update": clients.restart_all,
             "Idle": partial(asyncio.sleep, 0),
         }
-        if count > REMOVAL_NODES_MAX:
-            del operations[_REMOVAL]
         most: dict[str, int] = {}
         for text, operation in operations.items():
             await operation()

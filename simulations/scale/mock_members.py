@@ -33,6 +33,7 @@ from weaveipam.core.gossip.seal import OVERHEAD_BYTES, SESSION_BYTES, Seal
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import Ballot, RingRanges
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, Channel, Effect, Reply, Send
 from weaveipam.core.protocol.messages import Header, Message
 from weaveipam.core.protocol.messages.anti_entropy import MemberShare, Ownership
@@ -41,12 +42,14 @@ from weaveipam.core.protocol.messages.membership import Ack, Ping, Rumour
 from weaveipam.core.protocol.messages.profiles import Profile, ProfileUpdate
 from weaveipam.core.protocol.messages.remote import RemoteRequest, RemoteResponse
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
+from weaveipam.core.protocol.messages.voting import Prepare, Promise
 from weaveipam.core.protocol.records import Owned
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.settings import Setting
 from weaveipam.core.protocol.requests.status import FormationStatus, GetFormationStatus
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, MemberState, Pool, RingId
 from weaveipam.core.settings import NodeSettings
+from weaveipam.core.state.extent import merge_spans
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import PeerError
@@ -91,6 +94,8 @@ class MockMembers:
         """The real daemons that have contacted a member."""
         self._replies: dict[bytes, list[_Packet]] = {}
         """The replies to the packets of this tick, by content, because daemons send many members the same."""
+        self._vacated: dict[tuple[Ballot, int], Sequence[RingRanges]] = {}
+        """The addresses that each round of a ballot has asked the members to withhold."""
         self._responder, *others = [self._add(name, host) for name, host in hosts.items()]
         me = self._responder.peer
         genesis = ClusterGenesis(
@@ -241,7 +246,25 @@ class MockMembers:
         if content not in self._replies:
             self._replies[content] = self._respond(content)
         for reply in self._replies[content]:
-            self._send(mock, *reply)
+            messages = [
+                self._promise_of(mock, it) if isinstance(it, Promise) else it for it in reply.messages
+            ]
+            # Without the roster, a promise fits into a datagram.
+            is_promise = any(isinstance(message, Promise) for message in messages)
+            self._send(mock, reply.target, messages, Channel.DATAGRAM if is_promise else reply.channel)
+
+    def _promise_of(self, mock: _Mock, promise: Promise) -> Promise:
+        """Turns the responder's promise into that of `mock`, with its own addresses and role."""
+        acceptor = self._node._decisions.acceptor  # noqa: SLF001 - no request exposes it
+        owned = merge_spans(
+            RingRanges(span.ring, (run.range,))
+            for span in self._vacated[promise.ballot, promise.asked]
+            for addresses in span.ranges
+            for run in acceptor.rings[span.ring].within(addresses)
+            if run.owner == mock.peer
+        )
+        roster = promise.roster if mock.peer in acceptor.state.config.electors else ()
+        return replace(promise, owned=owned, roster=roster)
 
     def _respond(self, content: bytes) -> list[_Packet]:
         """Passes the content of a packet to the responder, and returns the replies to its sender."""
@@ -260,6 +283,8 @@ class MockMembers:
         for message in messages:
             if isinstance(message, Rumour):
                 self._refute(message)
+            elif isinstance(message, Prepare):
+                self._vacated[message.ballot, message.asked] = message.vacates
         return replies
 
     def _respond_to_query(self, header: Header, query: RemoteRequest) -> list[_Packet]:

@@ -69,6 +69,25 @@ class Members(NamedTuple):
     """The pools from which the members allocate."""
 
 
+class _Checks:
+    """Runs checks with a timeout, and collects their failures by name."""
+
+    def __init__(self, limit_s: float) -> None:
+        self._limit_s = limit_s
+        self.failures: dict[str, Exception] = {}
+
+    async def run(self, name: str, check: Awaitable[T], default: T) -> T:
+        """Returns the result of a check, or `default` if it fails."""
+        try:
+            async with asyncio.timeout(self._limit_s):
+                return await check
+        except TimeoutError:
+            self.failures[name] = ApiUnreachableError(f"no response within {self._limit_s:g} s")
+        except (ApiError, ConfigError) as error:
+            self.failures[name] = error
+        return default
+
+
 async def scan_cluster(
     client: Client,
     keys: SharedKeys | None,
@@ -81,18 +100,8 @@ async def scan_cluster(
 
     Checks that fail or time out are reported together in one additional finding.
     """
-    failures: dict[str, Exception] = {}
-    namespace = client.access.namespace
-
-    async def run_check(name: str, check: Awaitable[T], default: T) -> T:
-        try:
-            async with asyncio.timeout(limit_s):
-                return await check
-        except TimeoutError:
-            failures[name] = ApiUnreachableError(f"no response within {limit_s:g} s")
-        except (ApiError, ConfigError) as error:
-            failures[name] = error
-        return default
+    checks, namespace = _Checks(limit_s), client.access.namespace
+    run_check = checks.run
 
     async def with_daemons(
         check: Callable[Concatenate[Client, Object | None, P], Awaitable[T]],
@@ -132,7 +141,7 @@ async def scan_cluster(
     ]
     explained_nodes = {name for finding in node_findings for name in finding.nodes}
     return [
-        *_failure_findings(failures, namespace),
+        *_failure_findings(checks.failures, namespace),
         *_add_pending_removals(
             [*sandboxes.with_symptoms(node_findings, stuck.result()), *_earlier_identity_findings(members)],
             members,

@@ -57,7 +57,7 @@ RETRY_S = 2.0
 """The maximum delay before a failed request to the daemon is retried, in seconds."""
 PAUSE_FACTOR, PAUSE_MAX_S = 5, 5.0
 """The pause after a refresh, as a multiple of its duration, and the limit of that pause in seconds."""
-POLLED_MEMBERS_PER_S = 50
+POLLED_MEMBERS_PER_S = 20
 """The most members per second, on average, that one periodic task may query or list."""
 NOT_READY_REASON = "NotReady"
 """The reason for a rejection that resolves itself once enough members respond."""

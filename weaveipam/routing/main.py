@@ -43,6 +43,8 @@ from weaveipam.system.notify import Notifier
 
 CHECK_S = 10.0
 """The most seconds between two full reconciliations, which repair what no notification has reported."""
+_NODES_PER_CHECK = 1000
+"""A full reconciliation reads the entries of all nodes, so its interval is `CHECK_S` for each this many."""
 
 _ROUND_TIMEOUT_S = 3.0
 """Seconds for which an inspection waits for each reconcile loop, before it settles for the last findings."""
@@ -168,7 +170,7 @@ class RoutesLoop:
                     else:
                         why = "the daemon has not responded yet" if view is None else self._why_unknown(view)
                         self._state.publish(State(ready=False, detail=self._owners.why_stale or why))
-                why = self._wait(netlink, events, host)
+                why = self._wait_for_round(netlink, events, host, len(view.nodes) if view else 0)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
             # problem, for example after Services have been disabled.
@@ -314,8 +316,16 @@ class RoutesLoop:
             host_ports.reconcile()
             self._outcome_changed.wait(CHECK_S)
 
+    def _wait_for_round(self, netlink: Netlink, events: RouteEvents, host: Host, nodes: int) -> str:
+        """Waits until a full reconciliation is due, and returns why."""
+        for _ in range(max(1, round(nodes / _NODES_PER_CHECK))):
+            if why := self._wait(netlink, events, host):
+                return why
+            self._state.beat(self._notifier.keep_alive)
+        return "something was missing"
+
     def _wait(self, netlink: Netlink, events: RouteEvents, host: Host) -> str:
-        """Applies changes of the view and of local pods until a full reconciliation is due. Returns why."""
+        """Applies changes of the view and of local pods for `CHECK_S`, or returns why that is not enough."""
         deadline = time.monotonic() + CHECK_S
         while (now := time.monotonic()) < deadline:
             if now >= self._pods.due_at:
@@ -333,4 +343,4 @@ class RoutesLoop:
                 time.sleep(_DEBOUNCE_S)
                 if reason := events.consume(host.devices):
                     return reason
-        return "something was missing"
+        return ""

@@ -109,7 +109,7 @@ class NodeController:
     async def _check_or_resign(self) -> None:
         now = self._clock.now()
         is_resync = self._is_steady and not self._has_changes
-        if is_resync and now < self._checked_at + RESYNC_S:
+        if is_resync and now < self._checked_at + self._manager.pools.stretched(RESYNC_S):
             self._responded_at = now  # a lost connection would have been reported as an event
             return
         self._has_changes, self._is_steady, self._checked_at = False, False, now

@@ -9,12 +9,11 @@ events.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from weaveipam.controller.nodes.removal import Bindings
 from weaveipam.controller.shared_kinds import OWN_LABELS
-from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError, Object, Reader
+from weaveipam.kube.client import CONFIG_MAPS, Client, Object
 from weaveipam.kube.discovery import NODE_BINDINGS, REGISTERED
 from weaveipam.kube.events import Event
 
@@ -59,11 +58,8 @@ class NodesConfigMap:
         return own | {REGISTERED + uid: identity for identity, uid in self.registered.items()}
 
 
-async def read(client: Client, namespace: str, cached: Reader | None = None) -> NodesConfigMap:
-    """Reads the ConfigMap, from `cached` if that is given, and creates an empty one if it does not exist."""
-    if cached is not None:
-        with suppress(NotFoundError):
-            return NodesConfigMap.of(await cached.get(CONFIG_MAPS, NAME, namespace))
+async def read(client: Client, namespace: str) -> NodesConfigMap:
+    """Reads the ConfigMap, and creates an empty one if it does not exist."""
     return NodesConfigMap.of(await client.ensure(CONFIG_MAPS, NAME, namespace, OWN_LABELS))
 
 

@@ -16,6 +16,7 @@ next periodic check handles all changes together.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from itertools import islice
@@ -41,7 +42,7 @@ from weaveipam.controller.nodes.removal import (
 from weaveipam.controller.nodes.survivors import Survivors, select_daemon_nodes, survivors_of
 from weaveipam.controller.shared_kinds import ALL_NODES, DAEMON_PODS
 from weaveipam.core.protocol.refusals import Cause
-from weaveipam.kube.client import NODES, PODS, ApiError, Object
+from weaveipam.kube.client import CONFIG_MAPS, NODES, PODS, ApiError, NotFoundError, Object
 from weaveipam.kube.discovery import Discovery, Entry
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
@@ -81,8 +82,8 @@ class NodeController:
         self._nodes: dict[Key, NodeInfo] = {}
         self._has_changes = True
         """Whether a Node has changed, or the daemon has reported an event, since the last check began."""
-        self._is_steady = False
-        """Whether the last check, which began at `_checked_at`, found nothing to do."""
+        self._steady: NodesConfigMap | None = None
+        """The bindings after the last check, which began at `_checked_at`, if it found nothing to do."""
         self._checked_at = 0.0
         self._responded_at = self._clock.now()
         """When the daemon last responded as a member, or its cluster last appeared to have ended."""
@@ -108,18 +109,22 @@ class NodeController:
 
     async def _check_or_resign(self) -> None:
         now = self._clock.now()
-        is_resync = self._is_steady and not self._has_changes
-        if is_resync and now < self._checked_at + self._manager.pools.stretched(RESYNC_S):
+        steady = self._steady
+        if (
+            steady
+            and not self._has_changes
+            and now < self._checked_at + self._manager.pools.stretched(RESYNC_S)
+        ):
             self._responded_at = now  # a lost connection would have been reported as an event
             return
-        self._has_changes, self._is_steady, self._checked_at = False, False, now
+        self._has_changes, self._steady, self._checked_at = False, None, now
         try:
-            await self._check(is_resync=is_resync)
+            await self._check(steady)
         finally:
             if self._clock.now() >= self._responded_at + RESIGN_S:
                 self._manager.resign()
 
-    async def _check(self, *, is_resync: bool) -> None:
+    async def _check(self, steady: NodesConfigMap | None) -> None:
         cluster = (await self._daemon.pool_changes())["cluster_id"]
         if not cluster:
             await self._check_cluster_end()
@@ -128,9 +133,7 @@ class NodeController:
         self._responded_at = self._clock.now()
         if not self._informer.synced.is_set():
             return
-        stored = await bindings.read(
-            self._client, self._namespace, self._manager.cached if is_resync else None
-        )
+        stored = await self._read_bindings(steady)
         if stored.cluster not in {"", cluster}:
             entry = await self._discovery.read_entry() or Entry("")
             if entry.cluster != cluster:
@@ -140,6 +143,15 @@ class NodeController:
             # The bindings belong to the previous cluster.
             stored = NodesConfigMap(source=stored.source, registered=stored.registered)
         await self._reconcile(cluster, members, stored)
+
+    async def _read_bindings(self, steady: NodesConfigMap | None) -> NodesConfigMap:
+        """Reads the ConfigMap, unless the cache, which may lag behind a write, shows that it is `steady`."""
+        with suppress(NotFoundError):
+            if steady and steady.source == await self._manager.cached.get(
+                CONFIG_MAPS, bindings.NAME, self._namespace
+            ):
+                return steady
+        return await bindings.read(self._client, self._namespace)
 
     async def _reconcile(self, cluster: str, members: Collection[MemberInfo], stored: NodesConfigMap) -> None:
         """Plans the removals, stores the bindings, removes daemons, and records events for operators."""
@@ -181,8 +193,9 @@ class NodeController:
         updated = NodesConfigMap(
             cluster, remaining, bindings.status_of(events), no_binding, registered=pending
         )
-        await bindings.write(self._client, stored, updated)
-        self._is_steady = plan.is_steady
+        stored = await bindings.write(self._client, stored, updated)
+        if plan.is_steady:
+            self._steady = stored
 
     async def _check_cluster_end(self) -> None:
         """Allows a new cluster to form if the previous one has ended. The local daemon is waiting to join."""

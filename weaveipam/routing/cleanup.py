@@ -53,9 +53,9 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
             yield "removed the tunnel"
         yield from remove_all(netlink)
         yield from remove_responder(netlink)
-    for table in (tunnel_tracking.TABLE, forward_watch.TABLE):
-        if delete_table(INET, table):
-            yield f"removed the nftables table {table}"
+    for name in (tunnel_tracking.TABLE, forward_watch.TABLE):
+        if delete_table(INET, name):
+            yield f"removed the nftables table {name}"
     try:
         if names := remove_rules():
             yield f"removed the iptables chains {', '.join(sorted(set(names)))}"

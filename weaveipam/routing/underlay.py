@@ -196,7 +196,7 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
     )
     links = {device: read_link(netlink, device) for device in {address.device for address in assigned}}
     without_segment = frozenset(device for device, link in links.items() if link and not link.is_segment)
-    gateways = tuple(filter(None, map(gateway_of, default_routes(netlink))))
+    gateways = tuple(gateway for route in default_routes(netlink) if (gateway := gateway_of(route)))
     names = {device: _device_name(device) for device in links}
     return Underlay(assigned, gateways, without_segment, names, tuple(_static_routes(netlink)))
 

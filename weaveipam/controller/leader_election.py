@@ -12,7 +12,8 @@ without the leader having noticed yet. The Lease is free immediately in only two
 - The Lease is *unused*: it still has the version that the founder recorded before it formed the daemons'
   cluster, so no controller has acquired or renewed it since that cluster has existed. Any write or deletion
   ends this proof. A controller may also have led before the formation, so a candidate that has seen any other
-  version does not rely on the proof.
+  version does not rely on the proof. Restoring an etcd snapshot from that moment revives it, and a surviving
+  leader then stops at its next renewal, as it would after the restore of a released Lease.
 """
 
 from __future__ import annotations

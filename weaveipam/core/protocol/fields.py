@@ -54,8 +54,8 @@ The cache distinguishes True from 1 in the top-level array, but not in nested ar
 classes must therefore contain only strings.
 """
 
-_CACHED_MAX = 1 << 15
-"""The number of cached values per class."""
+_CACHED_MAX = {cls: 1 << 10 if cls in {Run, Token} else 1 << 13 for cls in _INTERNED}
+"""The number of cached values per class. Runs and tokens soon become outdated, unlike a member's values."""
 
 
 _ONLY_INTEGERS = frozenset((int,))
@@ -495,15 +495,15 @@ def _builder(cls: type) -> Callable[..., Any]:
     """Returns a function that creates an instance of a class from validated entries."""
     if cls is tuple:
         return lambda *entries: entries
-    return lru_cache(_CACHED_MAX)(cls) if cls in _INTERNED else cls
+    return lru_cache(_CACHED_MAX[cls])(cls) if cls in _INTERNED else cls
 
 
 def _cached(cls: type, codec: Codec) -> Codec:
     """Wraps a codec in a cache for encoding and, for the classes in `_DECODE_CACHED`, one for decoding."""
-    encode = lru_cache(_CACHED_MAX, typed=True)(codec.encode)
+    encode = lru_cache(_CACHED_MAX[cls], typed=True)(codec.encode)
     if cls not in _DECODE_CACHED:
         return Codec(encode, codec.decode)
-    cached_decode = lru_cache(_CACHED_MAX, typed=True)(lambda *entries: codec.decode(entries))
+    cached_decode = lru_cache(_CACHED_MAX[cls], typed=True)(lambda *entries: codec.decode(entries))
 
     def decode(raw: Any) -> Any:
         if type(raw) is not tuple:

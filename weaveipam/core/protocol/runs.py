@@ -23,8 +23,12 @@ ADDRESS_LIMIT = 1 << 128
 TOKEN_LIMIT = 1 << 64
 """The exclusive upper limit for generations and epochs."""
 
-_CACHED_MAX = 1 << 15
-"""The size of the run and token caches. Equal values share one object, which saves memory and time."""
+_CACHED_MAX = 1 << 12
+"""
+The size of the run and token caches. Equal values share one object, which saves memory and time.
+
+Every transfer creates new values, so larger caches would mostly hold outdated ones.
+"""
 
 _run = lru_cache(_CACHED_MAX)(Run)
 _token = lru_cache(_CACHED_MAX)(Token)

@@ -390,6 +390,63 @@ def test_a_removed_node_does_not_bring_a_released_name_back() -> None:
     assert kept(it) == []
 
 
+def return_and_outlive(it: Cluster, returned: str, lost: str) -> str:
+    """A removed node returns, and then another one is lost and removed. Returns the remaining nodes."""
+    it.start(returned)
+    it.run(15)
+    survivors = "".join(name for name in it.hosts if name != lost)
+    remove(it, lost, returned, survivors)
+    it.run(10)
+    return survivors
+
+
+@pytest.mark.parametrize("nodes", ["ab", "abc"])
+@pytest.mark.parametrize("is_durable", [False, True])
+@pytest.mark.parametrize(
+    "later",
+    [sticky("db"), Allocate("vm", durable=True), Allocate("vip", durable=True, cluster_wide=True)],
+    ids=["sticky", "durable", "cluster-wide"],
+)
+def test_a_key_from_before_a_removal_loses_to_a_later_record(
+    nodes: str, later: Allocate, *, is_durable: bool
+) -> None:
+    """The later record survives its node, and the old key is reported as a duplicate or as lost."""
+    it = formed(nodes)
+    it.lose(NameRequest)
+    had = given(it, "a", Allocate("old", durable=is_durable, at=1))
+    it.hosts["a"].synced = dict(it.hosts["a"].disk)
+    remove(it, "a", "b", nodes[1:])
+    given(it, "b", replace(later, wants=sticky("", exactly=had).wants, at=100))
+
+    heir = return_and_outlive(it, "a", "b")[-1]
+
+    (record,) = it.answer(heir, GetAllocations()).allocations
+    assert record.key == (idle_name_key("db") if later.sticky else later.key)
+    assert record.client_addresses[0].range.start == had
+    if heir == "a":
+        assert [loss for loss in losses(it, "a") if loss.subject.startswith("old (had 10.")]
+    else:
+        assert "in use twice" in str(it.answer("a", GetCheck()).problems)
+
+
+@pytest.mark.parametrize("nodes", ["ab", "abc"])
+def test_a_name_from_before_a_removal_loses_to_its_later_use(nodes: str) -> None:
+    """The name keeps its second address, and the pod on the returned node keeps the first."""
+    it = formed(nodes)
+    first = given(it, "a", sticky("db"))
+    it.run(2)
+    remove(it, "a", "b", nodes[1:])
+    for name in nodes[1:]:
+        release(it, name, "db")
+    second = given(it, "b", sticky("db", "next", exactly=first + 1))
+
+    survivors = return_and_outlive(it, "a", "b")
+
+    held = [each for name in survivors for each in it.answer(name, GetAllocations()).allocations]
+    addresses = {each.key: each.client_addresses[0].range.start for each in held}
+    assert addresses == {"pod/db": first, idle_name_key("db"): second}
+
+
 # Losses
 
 

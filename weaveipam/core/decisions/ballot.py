@@ -42,6 +42,7 @@ from weaveipam.core.decisions.acceptor import AcceptorState, RingsById, RunsDige
 from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.decisions.first_owners import first_owners
 from weaveipam.core.decisions.names import (
+    assign_contested,
     assign_heirs,
     assign_ranges,
     orphaned_allocations,
@@ -581,12 +582,14 @@ class Proposal:
         request, reclaims_all, skips = self.request, self._may_reclaim_all(rules), self._skips(rules)
         reclaimed, owners = self._members_to_reclaim(rings, names, rules, is_settled=is_settled)
         preserved = orphaned_allocations(names, owners, reclaimed) if owners else ()
+        heirs = sorted(self.asked_to_accept)
         takeover = Takeover(
             number=self.number + skips,
             removed=reclaimed,
             remaining=self.asked_to_accept,
             foreign_uses=self.foreign_uses,
-            inherited=assign_heirs(preserved, sorted(self.asked_to_accept), owners, reclaimed),
+            inherited=assign_heirs(preserved, heirs, owners, reclaimed),
+            contested=assign_contested(preserved, names, self.foreign_uses, heirs, owners),
         )
         statements = [
             *self._reclaim_statements(takeover, owners, rules),

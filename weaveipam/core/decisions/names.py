@@ -31,7 +31,7 @@ from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRan
 from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns, by_ring
 from weaveipam.core.state.extent import merge_spans, subtract_spans
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.replicas import is_name_place
+from weaveipam.core.state.replicas import is_name_place, record_place
 
 _START = attrgetter("start")
 
@@ -237,6 +237,61 @@ def assign_heirs(
         inherited = (RingRanges(ring, tuple(ring_ranges)) for ring, ring_ranges in ranges.items())
         spans_by_heir.setdefault(heir, []).extend(subtract_spans(inherited, assigned_individually))
     return {member: merge_spans(spans) for member, spans in spans_by_heir.items()}
+
+
+def assign_contested(
+    kept: Sequence[Allocation],
+    records: Iterable[NameRecord],
+    foreign_uses: Mapping[Peer, Sequence[RingRanges]],
+    members: Sequence[Peer],
+    rings: Mapping[RingId, Ring],
+) -> dict[Peer, tuple[RingRanges, ...]]:
+    """
+    Returns the addresses, by heir, of the preserved allocations that conflict with a remaining member's key.
+
+    Such a key dates from before that member's own removal, so it must not displace the record. Its pod may
+    still be running, though. So another member is preferred as the heir, and both keep reporting the
+    duplicate IP.
+    """
+    if not (kept and foreign_uses):
+        return {}
+    origins = {record.place: record.origin for record in records}
+    used = {user: {span.ring: span.ranges for span in spans} for user, spans in foreign_uses.items()}
+    remaining = frozenset(members)
+    spans_by_heir: dict[Peer, list[RingRanges]] = {}
+    for allocation in kept:
+        ranges = allocation.ranges
+        users = [user for user in used if any(meeting(used[user].get(ring, ()), at) for ring, at in ranges)]
+        if not users:
+            continue
+        runs = [(ring, run) for ring, part in ranges for run in rings.get(ring, EMPTY).within(part)]
+        taken = [(ring, run) for ring, run in runs if run.owner not in remaining]
+        origin = origins.get(record_place(allocation), "")
+        rightful = [user for user in users if _may_have_original(user, used[user], taken, origin)]
+        if rightful != users:
+            owners = (run.owner for _, run in reversed(runs) if run.owner in remaining)
+            uninvolved = (member for member in members if member not in users)
+            heir = next(chain(owners, sorted(remaining.intersection(rightful)), uninvolved, members))
+            spans_by_heir.setdefault(heir, []).extend(RingRanges(ring, (part,)) for ring, part in ranges)
+    return {heir: merge_spans(spans) for heir, spans in spans_by_heir.items()}
+
+
+def _may_have_original(
+    user: Peer, used: Mapping[RingId, Sequence[Range]], taken: Sequence[tuple[RingId, Run]], origin: str
+) -> bool:
+    """
+    Returns whether a record may describe a member's own allocation, so that the member should compare both.
+
+    Args:
+        user: The member.
+        used: The addresses that the member uses without owning them.
+        taken: The statements about those addresses of the record that removed members own.
+        origin: The node at which the record's key is requested, or "" for a name.
+    """
+    if any(run.owner.name == user.name for _, run in taken):
+        return True
+    uses_all = all(run.range in meeting(used.get(ring, ()), run.range) for ring, run in taken)
+    return uses_all and origin in {"", user.name}
 
 
 def _is_within(allocation: Allocation, runs: Mapping[tuple[str, Family], Run]) -> bool:

@@ -4,6 +4,7 @@ Assigns the addresses of removed members to the remaining members, as part of a 
 - An address that a pod or container on a remaining member still uses goes to that member.
 - All addresses of a sticky name or a durable allocation go to one member (the *heir*), which keeps them
   allocated.
+- If both apply to an address, but for different keys, the heir gets it; see `assign_contested`.
 - `ring.changes.take_over` distributes all other addresses. Small ranges go to the owner of an adjacent range,
   and members that own few addresses are preferred.
 
@@ -45,6 +46,8 @@ class Takeover:
     """For each member, the addresses that it has allocated although another member owns them."""
     inherited: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
     """For each heir, the addresses of the allocations that it inherits. `foreign_uses` takes precedence."""
+    contested: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
+    """The result of `assign_contested`, which takes precedence over both."""
 
     def reassign_removed(self, ring: RingId, known: Ring) -> Ring:
         """Returns the new owners of all addresses that the removed members own in a ring."""
@@ -74,8 +77,9 @@ class Takeover:
         return [RingRuns(ring, tuple(rings[ring])) for ring in sorted(rings)]
 
     def _assign_to_users(self, ring: RingId, new_owners: Ring) -> Ring:
-        """Reassigns the addresses in `inherited` and `foreign_uses` to the members that need them."""
-        for member, spans in (*sorted(self.inherited.items()), *sorted(self.foreign_uses.items())):
+        """Reassigns the addresses that are inherited or in use to the members that need them."""
+        claims = self.inherited, self.foreign_uses, self.contested
+        for member, spans in (item for claim in claims for item in sorted(claim.items())):
             used = (addresses for span in spans if span.ring == ring for addresses in span.ranges)
             runs = [
                 run._replace(owner=member, author=member)

@@ -69,5 +69,5 @@ def describe_address_range(family: Family, addresses: Range) -> str:
 
 
 def describe_address_ranges(ranges: Iterable[tuple[RingId, Range]]) -> str:
-    """Formats several ranges with `describe_address_range`, and joins them with commas."""
-    return ", ".join(describe_address_range(ring.family, addresses) for ring, addresses in ranges)
+    """Formats several ranges with `describe_address_range`, and joins the distinct texts with commas."""
+    return ", ".join(dict.fromkeys(describe_address_range(ring.family, part) for ring, part in ranges))

@@ -61,6 +61,7 @@ from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import Advise, MembershipView, is_present, no_advice
+from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.sticky_names import is_name_address, name_place
 from weaveipam.core.timers import Timed, Timer
@@ -80,6 +81,7 @@ from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
 from weaveipam.core.transfer.peer_requests import PeerRequests
 from weaveipam.core.transfer.reclaim import Reclaimer
 from weaveipam.core.transfer.refill import Refiller
+from weaveipam.core.transfer.released_names import ReleasedNames
 from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.space_query import SpaceQuery, may_satisfy
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
@@ -127,6 +129,7 @@ class AddressManager:
         self.names, recall = self.replicator.names, self.replicator.recall
         self._cluster_keys = ClusterKeys(self.local, self.waiting, self.donor, confirmation, self.names)
         self.name_releases = NameReleases(self.local, self.names)
+        self._released_names = ReleasedNames(self.local, self.donor, self._needs_name)
         limits = NodeBlockLimits(self.local, self._claims)
         self.allocator = Allocator(
             self.local, self.waiting, self._searches, confirmation, limits, self.names, recall
@@ -235,6 +238,7 @@ class AddressManager:
             self.donor.defragment_timer.start(now)
         if changes.gained:
             self.replicator.follow_gains(changes.gained, now)
+        self._released_names.schedule(changes.ended_names, now)
         if changes.allocated:
             self.donor.defragment_timer.postpone(now)
         if not self.serving:
@@ -460,6 +464,7 @@ class AddressManager:
         serving = (
             self.releases,
             self.replicator,
+            self._released_names,
             Timer(lambda: self._searches.refill_at, self._searches.refill_all),
             Timer(lambda: local.coalesce_at, local.coalesce),
             self._claims,
@@ -498,6 +503,10 @@ class AddressManager:
             return False
         holder = self.allocator.shortage.holder_of_name(query.pool_slice.ring, query.within)
         return holder is not None and holder != self.local.me and not is_present(holder, self._membership)
+
+    def _needs_name(self, place: Place) -> bool:
+        """Returns whether a client waits for a name or for its release, or a leave will transfer it."""
+        return self.leaver.leaving or self.names.is_wanted(place) or self.names.is_ending(place)
 
     def _defragment(self, now: float) -> list[Step]:
         is_network_slow = self._peer_requests.round_trip_s > 0

@@ -22,6 +22,8 @@ class Changes:
     """Addresses that this daemon has newly come to own, or whose grant has arrived."""
     allocated: dict[PoolSlice, None] = field(default_factory=dict)
     """The pool slices from which addresses were allocated to clients."""
+    ended_names: list[tuple[RingId, Range]] = field(default_factory=list)
+    """The name addresses whose tombstones a quorum has stored."""
     lost: bool = False
     """Whether this daemon has lost the ownership of any addresses to other daemons."""
     freed: bool = False
@@ -34,5 +36,5 @@ class Changes:
     """Whether anything else has changed that affects allocation or refills, such as the node's labels."""
 
     def __bool__(self) -> bool:
-        ranges = self.gained or self.allocated or self.lost or self.freed
+        ranges = self.gained or self.allocated or self.ended_names or self.lost or self.freed
         return bool(ranges or self.confirmed or self.pools or self.conditions)

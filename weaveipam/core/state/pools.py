@@ -607,9 +607,10 @@ class Pools:
     def _new_space(self, pool_slice: PoolSlice) -> PoolSpace:
         pool, family = self._pools[pool_slice.pool], pool_slice.ring.family
         lengths = [size.prefix_length for size in pool.block_size if size.family is family]
+        cooldown_s = self._cooldown_s if pool.cooldown_s is None else float(pool.cooldown_s)
         return PoolSpace(
             (),
-            self._cooldown_s if pool.cooldown_s is None else float(pool.cooldown_s),
+            0.0 if is_name_pool(pool) else cooldown_s,  # a name address is in no ARP cache
             partial(self.cooling.setdefault, pool_slice),
             partial(self._on_free_changed, pool_slice),
             sequential=pool.order is Order.SEQUENTIAL and not pool_slice.reserved,

@@ -124,7 +124,7 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
     for ring in local.pools.rings():
         runs = local.rings[ring]
         own_ranges = runs.ranges_of(local.me)
-        if not any(_adjacent_runs(addresses, runs) for addresses in own_ranges):
+        if not any(adjacent_runs(addresses, runs) for addresses in own_ranges):
             continue
         # The scan may stop early, so start with the ranges that have a receiver.
         if len(own_ranges) > ISLANDS_FOUND_MAX:
@@ -138,7 +138,7 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
         spare_islands += [
             Island(ring, island, _receiver_of(island, runs, reachable))
             for island in unused
-            if island not in largest_islands and _adjacent_runs(island, runs)
+            if island not in largest_islands and adjacent_runs(island, runs)
         ]
     return spare_islands
 
@@ -216,7 +216,7 @@ def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[st
     return free
 
 
-def _adjacent_runs(island: Range, ring: Ring) -> list[Run]:
+def adjacent_runs(island: Range, ring: Ring) -> list[Run]:
     """Returns the runs directly before and after an island."""
     adjacent = (ring.at(island.start - 1), ring.at(island.stop))
     return [run for run in adjacent if run is not None]
@@ -224,5 +224,5 @@ def _adjacent_runs(island: Range, ring: Ring) -> list[Run]:
 
 def _receiver_of(island: Range, ring: Ring, reachable: Container[Peer]) -> Peer | None:
     """Returns the reachable owner of the larger adjacent run, which can merge both ranges, or None."""
-    runs = [(run.size, run.owner) for run in _adjacent_runs(island, ring) if run.owner in reachable]
+    runs = [(run.size, run.owner) for run in adjacent_runs(island, ring) if run.owner in reachable]
     return max(runs)[1] if runs else None

@@ -11,6 +11,7 @@ A *donor* transfers addresses to another daemon by sending it a *grant*. It does
   (`state/sticky_names.py`).
 - The donor is leaving the cluster (`leave`), or its host is cordoned (`cordon`).
 - The donor has *islands*: small free ranges between the ranges of other owners (`defragment`).
+- A name was released at the donor (`released_names`).
 
 Every transfer goes through `Donor._send`, which persists the new owner before it sends the grant. So a crash
 can delay a transfer, but cannot leave an address with two owners.

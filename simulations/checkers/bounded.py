@@ -4,7 +4,8 @@ Checks that the map of address ownership stays small, however long the cluster h
 That map is called the *ring*, and its size is its number of *runs*, which are contiguous ranges with one
 owner. Transfers between daemons fragment the ring. Idle daemons defragment it again, by giving small isolated
 runs to the owner of the adjacent addresses. Once a cluster has been idle for long enough, the size of its
-ring must therefore depend only on its members, pools and allocations.
+ring must therefore depend only on its members, pools and allocations. Released names must leave the ring even
+if the cluster is never idle.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Iterator
 
 from simulations.simulator.facts import Fact, Observed, RunStarted
 from simulations.simulator.pools import reported_pools
-from weaveipam.core.protocol.values import Pool, RingId
+from weaveipam.core.protocol.values import NAMES, Pool, RingId
 from weaveipam.core.state.nesting import nest
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
@@ -68,8 +69,18 @@ class Bounded:
                 self._pools = fact.pools
             case Observed(settled=True):
                 yield from self._check_rings(fact)
+            case Observed(recent_names=int(names)):
+                yield from self._check_names(fact, names)
             case _:
                 pass
+
+    def _check_names(self, observed: Observed, names: int) -> Iterator[str]:
+        """Checks the name addresses of a busy cluster. Each name can split the run of another member."""
+        for machine, view in observed.views.items():
+            count = sum(run.start in NAMES for runs in view.rings.values() for run in runs)
+            runs_max = 2 * (len(view.alive) + names)
+            if count > runs_max:
+                yield f"{machine} has {count} runs of names, but {names} names need at most {runs_max}"
 
     def _check_rings(self, observed: Observed) -> Iterator[str]:
         pools = reported_pools(observed.views, self._pools)

@@ -397,6 +397,8 @@ class Observed:
     """
     Whether at least two daemons are running and connected, and have had time to replicate their records.
     """
+    recent_names: int | None = None
+    """How many names are in use or were just released. It is known only in a run without faults."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,7 +61,12 @@ class Observer:
         self._poll()
 
     def observe(
-        self, *, settled: bool = False, gone: frozenset[str] = frozenset(), replicated: bool = False
+        self,
+        *,
+        settled: bool = False,
+        gone: frozenset[str] = frozenset(),
+        replicated: bool = False,
+        recent_names: int | None = None,
     ) -> dict[str, View]:
         """Reports the current state of all daemons to the checkers, and returns it by machine name."""
         views = self.views()
@@ -70,7 +75,9 @@ class Observer:
         stable_reach = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
         self._reach = reach
         paused = frozenset(name for name, machine in self.world.machines.items() if machine.paused)
-        self.world.emit(Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated))
+        self.world.emit(
+            Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated, recent_names)
+        )
         if settled:
             self.samples.settle(views.values())
         return views

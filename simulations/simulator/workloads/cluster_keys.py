@@ -25,6 +25,7 @@ from simulations.simulator.workloads.clients import RETRY_S, Clients
 from simulations.simulator.workloads.policies import RequestOptions, kind_for
 from simulations.simulator.world.machine import Machine, RequestResult
 from simulations.simulator.world.views import addresses_of
+from weaveipam.core.protocol.keys import idle_name_key
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
@@ -69,6 +70,8 @@ class NameClients:
         self._last_allocations: dict[str, Allocation] = {}
         """The latest allocation that each key received."""
         self._stopped = False
+        self.released_count = 0
+        """How many names of `use_new_name` have been released."""
 
     def start(self) -> None:
         """Sends random requests until `stop` is called."""
@@ -211,12 +214,40 @@ class NameClients:
         else:
             retry()
 
+    # Names that are used only once
+
+    def use_new_name(self, hold_s: float) -> None:
+        """Requests a new cluster-wide key or sticky name, and releases it `hold_s` after the response."""
+        machine, key = self._any_machine(), self._new_key()
+        if self._rng.getrandbits(1):
+            durable = self._rng.random() < DURABLE_CHANCE
+            request, keys = Allocate(key, wants=self._wants(0), durable=durable, cluster_wide=True), [key]
+        else:
+            request = Allocate(key, wants=self._wants(0), sticky=True, sticky_name=key, shared=True)
+            keys = [key, idle_name_key(key)]
+
+        def release() -> None:
+            self._world.emit(NameRequested(self._world.now, 0, machine.name, sticky_name_of(request), None))
+            self._send(machine, Release(keys[0]), on_release)
+
+        def on_release(response: Response | None) -> None:
+            if isinstance(response, Released):
+                del keys[0]
+            if keys:
+                self._world.timeline.after(RETRY_S, release)
+            else:
+                self.released_count += 1
+
+        self._allocate(machine, request, partial(self._world.timeline.after, hold_s, release))
+
     # Requests
 
     def _any_machine(self) -> Machine:
         return self._rng.choice(self._world.running())
 
-    def _allocate(self, machine: Machine, request: Allocate) -> None:
+    def _allocate(
+        self, machine: Machine, request: Allocate, on_success: Callable[[], object] = lambda: None
+    ) -> None:
         world, number = self._world, self._world.next_request()
         world.emit(
             NameRequested(world.now, number, machine.name, sticky_name_of(request), request.key, request)
@@ -230,6 +261,7 @@ class NameClients:
             self._clients.counters["key-elsewhere"] += response.node is not None
             self._clients.counters["address-shared"] += request.shared
             world.emit(NameResult(world.now, number, addresses_of(allocation), allocation.durable))
+            on_success()
 
         self._send(machine, request, on_response)
 

@@ -58,6 +58,7 @@ from weaveipam.core.state.service_guard import ServiceGuard
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import take_contents
 from weaveipam.core.transfer.peer_requests import PeerRequests
+from weaveipam.core.transfer.released_names import ReleasedNames
 from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.sequential_search import SequentialSearches
 from weaveipam.core.transfer.waiting_clients import WaitingClients
@@ -131,6 +132,15 @@ DEFECTS = (
         Mutation(Coalescer.expect, "self._due.setdefault(..., ...)", "None"),
         caught_by="bounded",
         seed=3,
+    ),
+    defect(
+        "released-names-stay",
+        "Only the scan of an idle daemon returns the addresses of released names.",
+        Mutation(ReleasedNames.schedule, "dict.fromkeys(places)", "{}"),
+        caught_by="bounded",
+        seed=1,
+        scenario="name-churn",
+        minutes=0.5,
     ),
     defect(
         "cooldown-ignored",

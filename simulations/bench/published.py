@@ -46,8 +46,8 @@ BENCHMARKS_PAGE = Page(
 # Benchmarks
 
 This page shows weaveipam's latency and resource usage, and compares it with host-local, the standard CNI
-plugins and keepalived. The programs take turns on one machine, so ratios are more reliable than absolute
-times. For the cost of gossip in large clusters, see [Scale](scale.md).
+plugins, Flannel, keepalived and MetalLB. The programs take turns on one machine, so ratios are more reliable
+than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
 It needs root, an idle machine and about an hour. `make bench ARGS="--only podnet"` measures one part.
@@ -125,14 +125,33 @@ absolute times between tables from different machines.
             },
         ),
         Excerpt(
+            title="Traffic between pods",
+            rows={
+                ("Traffic between pods", text): text.capitalize()
+                for text in ("throughput", "round trip", "new connections")
+            },
+        ),
+        Excerpt(
+            title="Beside MetalLB",
+            rows=_rows(
+                "Beside MetalLB",
+                "A power failure, until the last address has moved",
+                "New install, until the first announcement",
+                *("A new Service, until its announcement", "A new Service, CPU time of all nodes"),
+                *("Many Services at once", "Many Services at once, API writes"),
+                "A new Service beside them, until its announcement",
+                "A new Service beside them, CPU time of all nodes",
+                *("An idle node, memory", "An idle node, CPU"),
+                *("The controller, memory", "Its standby, memory", "Idle API reads per minute"),
+            ),
+        ),
+        Excerpt(
             title="LoadBalancer failover",
             text=(
                 "Time from a simulated power failure of the announcing node until a client on the segment"
                 " can connect over both IPv4 and IPv6. The client retries every {0} s, and hosts are network"
                 " namespaces. keepalived runs on the same hosts at the same time, and both use their default"
-                " timings. There are {1} rounds, and {2} with `fast_failover`. MetalLB and PureLB were not"
-                " measured. MetalLB's manual says that failover takes a few seconds, and PureLB's says that"
-                " the next node is chosen when a 10 s lease has expired."
+                " timings. There are {1} rounds, and {2} with `fast_failover`."
             ),
             rows={
                 **_rows("Failover", "weaveipam, mean", "keepalived, mean"),

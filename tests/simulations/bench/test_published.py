@@ -58,3 +58,12 @@ def test_the_readme_has_the_headline_figures_of_the_page() -> None:
     ):
         assert shown_unit == unit
         assert float(shown) in {float(f"{float(measured):.{digits}g}") for digits in (1, 2)}
+
+
+def test_the_readme_compares_metallb_with_the_rows_of_the_page() -> None:
+    """Each row of the README's comparison is also on the page, with the same figures."""
+    section = (ROOT / "README.md").read_text().partition("## Beside MetalLB\n")[2].partition("\n## ")[0]
+    _heading, _rule, *rows = (line for line in section.splitlines() if line.startswith("|"))
+
+    assert rows
+    assert {*rows} <= {*PAGE.read_text().splitlines()}

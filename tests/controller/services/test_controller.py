@@ -16,7 +16,7 @@ from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.manager import managing
 from weaveipam.cli.program import program
 from weaveipam.controller.services.patches import CONDITION
-from weaveipam.controller.services.service import MANAGED, RE_EVALUATE, REQUEST_RECORD
+from weaveipam.controller.services.service import MANAGED, REQUEST_RECORD
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL
 from weaveipam.kube.access import from_kubeconfig
@@ -258,7 +258,7 @@ async def test_switching_and_restarts(any_kubeconfig: Path, daemon: Daemon) -> N
         await annotate(cluster, "purelb", {"purelb.io/re-evaluate": "true"})
         await cluster.served("purelb", "10.32.0.15")
         await cluster.until(
-            SERVICES, "purelb", lambda item: RE_EVALUATE not in item["metadata"]["annotations"]
+            SERVICES, "purelb", lambda item: "purelb.io/re-evaluate" not in item["metadata"]["annotations"]
         )
         item = await cluster.waits("cloud", "ForeignStatus")
         assert item["status"]["loadBalancer"] == cloud["status"]["loadBalancer"]

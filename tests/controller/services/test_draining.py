@@ -11,7 +11,7 @@ from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools import controller as pools
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.services.assignment import DRAINING
-from weaveipam.controller.services.service import ADDRESSES, RE_EVALUATE, SHARING
+from weaveipam.controller.services.service import ADDRESSES, SHARING
 from weaveipam.kube.client import CONFIG_MAPS, EVENTS
 from weaveipam.kube.service_status import SERVICES
 
@@ -57,9 +57,13 @@ async def test_a_new_prefix(own_api_server: ApiServer, daemon: Daemon, origin: s
 
             assert "Request another address" in await cluster.event("static", DRAINING)
             for name in ("tcp", "udp"):
-                assert f"annotate service {name} {RE_EVALUATE}=true" in await cluster.event(name, DRAINING)
+                assert f"annotate service {name} weaveipam.io/re-evaluate=true" in await cluster.event(
+                    name, DRAINING
+                )
                 assert "2001:db8:1::1" in addresses_of(await cluster.item(SERVICES, name))
-                await cluster.change(SERVICES, name, metadata={"annotations": {RE_EVALUATE: "true"}})
+                await cluster.change(
+                    SERVICES, name, metadata={"annotations": {"weaveipam.io/re-evaluate": "true"}}
+                )
                 await cluster.served(name, "192.0.2.1", "2001:db8:2::1")
             notes = {ADDRESSES[0]: "192.0.2.5,2001:db8:2::5"}
             await cluster.change(SERVICES, "static", metadata={"annotations": notes})

@@ -164,7 +164,7 @@ async def test_an_upgrade_and_a_rollback_move_no_address(
             assert degraded == ["added", "edited", "overridden", "waiting", "web"]
 
         await annotate(cluster, "edited", {CILIUM: "192.0.2.31"})
-        await annotate(cluster, "web", {RE_EVALUATE: "true"})
+        await annotate(cluster, "web", dict.fromkeys(RE_EVALUATE, "true"))
         await annotate(cluster, "plain", {KUBE_VIP: "192.0.2.19"})
         for name, address in (("edited", "192.0.2.31"), ("web", "192.0.2.30"), ("plain", "192.0.2.19")):
             assert not condition_of(await cluster.served(name, address), DEGRADED)

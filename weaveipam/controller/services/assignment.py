@@ -30,7 +30,6 @@ from weaveipam.controller.services.service import (
     ADDRESSES,
     ALLOCATED_FROM,
     MULTI_POOL,
-    RE_EVALUATE,
     Service,
     parse_ips,
 )
@@ -393,7 +392,7 @@ class _Decision:
         This moves Services out of a draining range, because draining reserves the range. The address stays if
         one of its Services requests it explicitly, or if it is preallocated for one of them.
         """
-        if not self._service.flag(RE_EVALUATE):
+        if not self._service.wants_re_evaluation:
             return False
         source = self._state.catalog.source_of(ip, self._service)
         subrange = source.subrange_of(ip) if source else None

@@ -66,8 +66,9 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
         if key not in _ADDRESS_ANNOTATIONS and not key.startswith(_PURELB_ANNOUNCING_PREFIX)
     }
     labels = {key: text for key, text in service.metadata.get("labels", {}).items() if key != LABEL}
-    if plan.wait is None and service.flag(RE_EVALUATE):
-        del annotations[RE_EVALUATE]
+    if plan.wait is None:
+        for key in filter(service.flag, RE_EVALUATE):
+            del annotations[key]
     if plan.addresses:
         labels[LABEL] = "true"
         annotations |= _annotations(service, plan)

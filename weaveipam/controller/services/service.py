@@ -64,7 +64,7 @@ IGNORED = {
 """The annotations with which other load balancers choose or announce an address, each with our advice."""
 MULTI_POOL = "purelb.io/multi-pool"
 ALLOW_LOCAL = "purelb.io/allow-local"
-RE_EVALUATE = "purelb.io/re-evaluate"
+RE_EVALUATE = ("weaveipam.io/re-evaluate", "purelb.io/re-evaluate")
 
 ALLOCATED_BY = "purelb.io/allocated-by"
 ALLOCATED_FROM = "purelb.io/allocated-from"
@@ -414,9 +414,14 @@ class Service:
         return reason == "SharingConflict" or self._primary_addresses not in ([], self.specified_addresses)
 
     @property
+    def wants_re_evaluation(self) -> bool:
+        """Whether a user has asked the controller to select the addresses again."""
+        return any(map(self.flag, RE_EVALUATE))
+
+    @property
     def re_evaluate_command(self) -> str:
         """The command that makes the controller choose the Service's addresses again."""
-        return f"kubectl -n {self.key[0]} annotate service {self.key[1]} {RE_EVALUATE}=true"
+        return f"kubectl -n {self.key[0]} annotate service {self.key[1]} {RE_EVALUATE[0]}=true"
 
     @property
     def request_changed(self) -> bool:
@@ -425,7 +430,7 @@ class Service:
 
         Removing the annotation of kube-vip or Cilium is no change, so that users can tidy up safely.
         """
-        if self.flag(RE_EVALUATE) or self.served_request != self.request:
+        if self.wants_re_evaluation or self.served_request != self.request:
             return True
         return bool(self.specified_addresses) and self.served_static_request != self.static_request
 

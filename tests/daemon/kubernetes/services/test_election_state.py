@@ -14,7 +14,8 @@ from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.election_state import FIRST_REPORT_TIMEOUT_S, ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.election_timers import FIRST_REPORT_TIMEOUT_S
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
 from weaveipam.routing.services.loop import WAIT_S
 

@@ -168,7 +168,7 @@ class ElectionLoop:
         """Accepts a report without an election if no input has changed. Returns whether it has done so."""
         if self._is_electing or self._due.is_set() or report != self._inputs.report:
             return False
-        return self._state.acknowledge(self._inputs, time.monotonic())
+        return self._state.acknowledge(time.monotonic())
 
     async def read_view(self) -> ClusterView:
         """Returns the nodes as a new election sees them."""

@@ -1,5 +1,5 @@
 """
-Holds the state that the Service election needs between runs, and applies its timeouts.
+Holds the state that the Service election needs between runs, and applies the `election_timers`.
 
 `election` decides which node announces each Service address, but knows nothing about time. This module
 decides when a node counts as down, and prepares the election's input. It performs no I/O and reads no clock,
@@ -29,6 +29,7 @@ from weaveipam.core.protocol.requests.status import MemberList, ServicePools
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
+from weaveipam.daemon.kubernetes.services.election_timers import ElectionTimers
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
@@ -37,31 +38,6 @@ from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.daemon.kubernetes.services.terms import BASE, advance_terms
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
-
-DISCOVERY_S = 5.0
-"""Seconds for which a newly started daemon assumes that the nodes it has not heard from are alive."""
-DISCOVERY_ALONE_S = 60.0
-"""
-Replaces `DISCOVERY_S` if the daemon has heard from no other node at all.
-
-Its network link may then not be forwarding packets yet, as can happen just after a reboot.
-"""
-FIRST_REPORT_TIMEOUT_S = 3.0
-"""
-Seconds that a newly started daemon waits for a report before it publishes that `weaveipam routes` is down.
-"""
-REPORT_DELAY_MAX_S = 7.0
-"""Seconds that `weaveipam routes` has to report after the election result changes, or it counts as down."""
-REPORT_FRESH_S = 8.0
-"""Seconds after a report during which an equal report needs no step. Periodic reports are further apart."""
-REPORT_TIMEOUT_S = 40.0
-"""
-Seconds without any report after which `weaveipam routes` counts as down.
-
-That process reports at least every 30 seconds, and the addresses that it adds have a longer lifetime.
-"""
-UNREADY_GRACE_S = 60.0
-"""Seconds for which a node keeps its addresses while its pod is not ready, as during an upgrade."""
 
 
 class Inputs(NamedTuple):
@@ -138,19 +114,10 @@ class ElectionState:
         self._declined: Mapping[Address, str] = {}
         """The addresses that this node leaves to others because its kube-proxy has failed."""
         self._members = Members()
-        self._started_at = now
-        self._discovery_until = self._unready_at = math.inf
-        self._profiles_when_deaf: Mapping[str, bytes] | None = None
-        """
-        The other members' profiles at the time when this node's pings stopped getting responses.
-
-        It is None while pings work, and empty once any profile has changed, which proves that gossip still
-        arrives.
-        """
-        self._reported: tuple[float, str] = -math.inf, ""
-        """The time of the latest report, and the version of the response to it."""
-        self._changed_at = math.inf
-        """When the response started to differ from the one in `_reported`. Otherwise infinite."""
+        self._timers = ElectionTimers(now)
+        self._profiles_when_deaf: Mapping[str, bytes] = {}
+        """The other members' profiles when this node's pings began to fail. Empty once one has changed."""
+        self._pings_fail = False
         self._view: _View | None = None
         """The view that `results.election` is based on."""
         self._layouts: Mapping[str, Layout] = {}
@@ -168,17 +135,13 @@ class ElectionState:
 
     def step(self, inputs: Inputs, now: float) -> Outcome:
         """Runs the election. Call it when the inputs change, and at the `wake_at` of the last outcome."""
-        members, is_reported = self._members, inputs.reported_at != self._reported[0]
+        members, timers = self._members, self._timers
         changed = members.update(inputs.members or MemberList(()), now)
         self.results.update_services(inputs.services or {})
-        # The discovery period starts with the first step that knows the members, and never grows.
-        discovery_s = DISCOVERY_S if len(members.hosts) > 1 else DISCOVERY_ALONE_S
-        until = min(self._discovery_until, now + discovery_s)
-        # Members publish their profiles only once they may watch Services, so the wait for profiles starts
-        # then.
-        self._discovery_until = until if members.hosts and inputs.is_enabled else math.inf
-        self._unready_at = math.inf if inputs.is_ready else min(self._unready_at, now)
-        self._changed_at = math.inf if is_reported else self._changed_at
+        # Members publish their profiles only once they may watch Services, so the discovery starts then.
+        timers.note_members(len(members.hosts) if inputs.is_enabled else 0, now)
+        timers.note_readiness(now, is_ready=inputs.is_ready)
+        timers.note_report(inputs.reported_at)
         own = self._own_profile(inputs, now) if inputs.is_enabled else None
         view = self._view_of(inputs, own, now)
         self._update_election(view, changed)
@@ -191,24 +154,18 @@ class ElectionState:
             profile = self._update_own(own, view.rules, inputs)
             self._update_election(view, [self._name])
         self._update_table(inputs, own, now)
-        if is_reported:
-            self._reported = inputs.reported_at, self.table.version
-        self._changed_at = math.inf if self.table.version == self._reported[1] else min(self._changed_at, now)
+        timers.note_result(self.table.version, now)
         if own is None and inputs.is_enabled:
             profile = _interim_profile(members.published or b"", is_ready=inputs.is_ready)
-        return Outcome(None if members.published in (None, profile) else profile, self._wake_at(inputs, now))
+        return Outcome(None if members.published in (None, profile) else profile, self._wake_at(now))
 
-    def acknowledge(self, inputs: Inputs, now: float) -> bool:
+    def acknowledge(self, now: float) -> bool:
         """
-        Notes that `weaveipam routes` has repeated the report in the latest `inputs`, and gets the `table`.
+        Notes that `weaveipam routes` has repeated the report of the latest step, and gets the `table`.
 
         Returns False, and notes nothing, if the report needs a step instead.
         """
-        fresh_until = min(inputs.reported_at + REPORT_FRESH_S, self._routes_down_at(inputs))
-        if now >= fresh_until or not self.results.services:
-            return False
-        self._reported, self._changed_at = (inputs.reported_at, self.table.version), math.inf
-        return True
+        return bool(self.results.services) and self._timers.accept_repeated_report(self.table.version, now)
 
     def _find_declined(self, own: NodeProfile | None, proxy: ProxyStatus) -> Mapping[Address, str]:
         if own is None or not self._prefers_others(proxy):
@@ -219,34 +176,23 @@ class ElectionState:
         """Returns whether kube-proxy is failing on this node, but healthy on another."""
         return proxy.is_failing and bool(self.results.election.presence.proxying)
 
-    def _wake_at(self, inputs: Inputs, now: float) -> float:
-        deadlines = (
-            self._members.due_at,
-            self._started_at + FIRST_REPORT_TIMEOUT_S,
-            self._discovery_until,
-            self._unready_at + UNREADY_GRACE_S,
-            self._routes_down_at(inputs),
-            *self.links.deadlines,
-        )
+    def _wake_at(self, now: float) -> float:
+        deadlines = self._members.due_at, *self._timers.deadlines, *self.links.deadlines
         return min((at for at in deadlines if at > now), default=math.inf)
-
-    def _routes_down_at(self, inputs: Inputs) -> float:
-        """Returns when `weaveipam routes` will count as down unless it reports again."""
-        return min(inputs.reported_at + REPORT_TIMEOUT_S, self._changed_at + REPORT_DELAY_MAX_S)
 
     def _own_profile(self, inputs: Inputs, now: float) -> NodeProfile | None:
         """Returns this node's profile. None just after a start, while the previous profile still applies."""
         report = inputs.report
         if report is not None and inputs.services is not None:
             return report._replace(
-                is_running=now < self._routes_down_at(inputs),
+                is_running=now < self._timers.routes_down_at,
                 is_ready=inputs.is_ready,
                 probe_results=report.probe_results._replace(is_deaf=self._is_deaf(report)),
-                is_holding=report.is_holding and now < self._unready_at + UNREADY_GRACE_S,
+                is_holding=report.is_holding and now < self._timers.holding_until,
                 is_cordoned=report.is_holding and inputs.is_cordoned,
                 has_kube_proxy=inputs.proxy.is_healthy,
             )
-        if now < self._started_at + FIRST_REPORT_TIMEOUT_S:
+        if now < self._timers.starting_until:
             return None
         # Keep the links, because other nodes use them to recognize this node when it responds for an address.
         published = decode_profile(self._members.published or b"") or NodeProfile()
@@ -262,11 +208,14 @@ class ElectionState:
         Failed pings suggest this. But if a member's profile has changed since then, gossip still works, and a
         firewall is dropping only the pings.
         """
-        if not report.probe_results.is_deaf:
-            self._profiles_when_deaf = None
+        failed_before, self._pings_fail = self._pings_fail, report.probe_results.is_deaf
+        if not self._pings_fail:
             return False
         profiles = {name: content for name, content in self._members.contents.items() if name != self._name}
-        self._profiles_when_deaf = profiles if self._profiles_when_deaf in (None, profiles) else {}
+        if not failed_before:
+            self._profiles_when_deaf = profiles
+        elif profiles != self._profiles_when_deaf:
+            self._profiles_when_deaf = {}
         return bool(self._profiles_when_deaf)
 
     def _view_of(self, inputs: Inputs, own: NodeProfile | None, now: float) -> _View:
@@ -278,7 +227,7 @@ class ElectionState:
             self._members.hosts,
             self._members.live,
             frozenset() if is_isolated else self._members.abandoned,
-            now < self._discovery_until,
+            now < self._timers.discovering_until,
             inputs.services is not None,
             self._rules[1],
             inputs.servers,
@@ -369,7 +318,7 @@ class ElectionState:
 
         Until then, only a probe would keep it from taking an address, and probes fail on a dead link.
         """
-        if now >= self._started_at + FIRST_REPORT_TIMEOUT_S:
+        if now >= self._timers.starting_until:
             return False
         others = self.hosts.keys() - {self._name}
         return bool(others) and not any(map(self._members.profiles.get, others))

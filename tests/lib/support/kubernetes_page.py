@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import textwrap
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-from simulations.testbeds.kubernetes.cluster import Cluster
+from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.programs import program
+from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = (ROOT / "docs" / "kubernetes.md", *sorted((ROOT / "docs" / "kubernetes").glob("*.md")))
@@ -179,3 +183,19 @@ def nodes_are_clean(user: User) -> None:
     for node in user.nodes:
         left = user.run(f"node {node.number} sh -c '{look}'")
         assert re.findall("weaveipam(?:-veth)?$|proto 87|WEAVEIPAM", left, re.MULTILINE) == []
+
+
+@contextmanager
+def user_of_new_cluster(
+    name: str, nodes: int, checkout: Path, image: str = f"registry.example.org/weaveipam:{__version__}"
+) -> Iterator[User]:
+    """Runs a cluster without a pod network, whose nodes have the image of these sources as `image`."""
+    shutil.copytree(ROOT / "deploy", checkout / "deploy")
+    remove_leftovers()
+    cluster = Cluster(f"{name}-{os.getpid()}")
+    try:
+        cluster.start(nodes, print)
+        cluster.load(image)
+        yield User(cluster, checkout)
+    finally:
+        cluster.stop()

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import shutil
 from collections.abc import Iterator
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -14,14 +12,12 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.add_on import NAD_CRD, configure_pod_network, nad
-from support.chart import ROOT, needs_helm
-from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell
+from support.chart import needs_helm
+from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell, user_of_new_cluster
 from support.management import until
-from weaveipam import __version__
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
@@ -51,15 +47,8 @@ UPGRADE = "helm upgrade weaveipam deploy/helm/weaveipam -n kube-system --reset-t
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:
     """A user of two nodes without a pod network."""
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"add-on-{os.getpid()}")
-    try:
-        cluster.start(2, print)
-        cluster.load(f"registry.example.org/weaveipam:{__version__}")
-        yield User(cluster, tmp_path)
-    finally:
-        cluster.stop()
+    with user_of_new_cluster("add-on", 2, tmp_path) as user:
+        yield user
 
 
 def start_pod_network(user: User, node: Node) -> None:

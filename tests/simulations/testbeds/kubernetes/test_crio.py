@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,12 +11,20 @@ import pytest
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.base_image import BUSYBOX, PAUSE
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node import KUBELET, Node
 from simulations.testbeds.kubernetes.programs import BASE_IMAGES, find
 from support.add_on import MULTUS_BINARIES, install_multus
-from support.chart import ROOT, needs_helm
-from support.kubernetes_page import DEFAULT, User, cluster_is_closed, pods_reach_each_other, sections, shell
+from support.chart import needs_helm
+from support.kubernetes_page import (
+    DEFAULT,
+    User,
+    cluster_is_closed,
+    pods_reach_each_other,
+    sections,
+    shell,
+    user_of_new_cluster,
+)
 from support.management import until
 from support.supplied import supplied
 from weaveipam import __version__
@@ -72,18 +79,11 @@ def user(tmp_path: Path) -> Iterator[User]:
         supplied(name)
     if not (find("conmon") and find("skopeo")):
         pytest.skip("binaries are missing: apt-get install conmon skopeo")
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"crio-{os.getpid()}")
-    try:
-        cluster.start(2, print)
-        cluster.load(IMAGE)
-        for node in cluster.nodes:
-            install_crio(cluster, node, binaries)
+    with user_of_new_cluster("crio", 2, tmp_path, IMAGE) as user:
+        for node in user.cluster.nodes:
+            install_crio(user.cluster, node, binaries)
             switch_to_crio(node)
-        yield User(cluster, tmp_path)
-    finally:
-        cluster.stop()
+        yield user
 
 
 def install_crio(cluster: Cluster, node: Node, binaries: list[Path]) -> None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -17,9 +15,8 @@ import pytest
 import yaml
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node_namespaces import in_network
-from support.chart import ROOT, needs_helm
+from support.chart import needs_helm
 from support.kubernetes_page import (
     WEAVEIPAM,
     User,
@@ -27,10 +24,10 @@ from support.kubernetes_page import (
     nodes_are_clean,
     pods_reach_each_other,
     sections,
+    user_of_new_cluster,
 )
 from support.management import until
 from support.releases import PREVIOUS, check_out
-from weaveipam import __version__
 
 pytestmark = [
     needs_helm,
@@ -67,15 +64,8 @@ Image().save(pathlib.Path(sys.argv[1]))
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:
     """A user of three nodes, which have the image of these sources only under the name in the page."""
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"helm-{os.getpid()}")
-    try:
-        cluster.start(3, print)
-        cluster.load(f"registry.example.org/weaveipam:{__version__}")
-        yield User(cluster, tmp_path)
-    finally:
-        cluster.stop()
+    with user_of_new_cluster("helm", 3, tmp_path) as user:
+        yield user
 
 
 @contextlib.contextmanager

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.image import NAME
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import PODS, WEAVEIPAM, User, cluster_is_closed, sections
+from support.kubernetes_page import PODS, WEAVEIPAM, User, cluster_is_closed, sections, user_of_new_cluster
 from support.product_images import KUBE_ROUTER, kube_router_binaries, load_image
 
 pytestmark = [
@@ -39,17 +37,10 @@ def user(tmp_path: Path) -> Iterator[User]:
     *binaries, ipset = kube_router_binaries()
     failing = tmp_path / "ipset"
     failing.write_text("#!/bin/sh\necho 'Cannot open session to kernel.' >&2; exit 1\n")
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"kube-router-{os.getpid()}")
-    try:
-        cluster.start(2, print, with_image=True)
-        user = User(cluster, tmp_path)
+    with user_of_new_cluster("kube-router", 2, tmp_path, NAME) as user:
         load_image(user, KUBE_ROUTER, [*binaries, ipset])
         load_image(user, WITHOUT_IPSET, [*binaries, failing])
         yield user
-    finally:
-        cluster.stop()
 
 
 def test_check_reports_an_enforcer_that_cannot_install_its_rules(user: User) -> None:

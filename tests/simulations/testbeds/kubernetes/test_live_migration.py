@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import re
 import select
-import shutil
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -18,15 +16,13 @@ import pytest
 import yaml
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import PROXY, Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support.chart import ROOT, needs_helm
 from support.flannel import OLD, OLD_RANGE, Flannel, ImitatedFlannel, OldNetwork
-from support.kubernetes_page import PATIENCE_S, PODS, WEAVEIPAM, User, sections, shell
+from support.kubernetes_page import PATIENCE_S, PODS, WEAVEIPAM, User, sections, shell, user_of_new_cluster
 from support.management import until
 from support.product_images import KUBE_ROUTER, flannel_binaries, kube_router_binaries, load_image
-from weaveipam import __version__
 
 pytestmark = [
     needs_helm,
@@ -76,15 +72,8 @@ spec:
 @pytest.fixture
 def user(tmp_path: Path) -> Iterator[User]:
     """A user of two nodes without a pod network."""
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"migration-{os.getpid()}")
-    try:
-        cluster.start(2, print)
-        cluster.load(f"registry.example.org/weaveipam:{__version__}")
-        yield User(cluster, tmp_path)
-    finally:
-        cluster.stop()
+    with user_of_new_cluster("migration", 2, tmp_path) as user:
+        yield user
 
 
 @pytest.fixture

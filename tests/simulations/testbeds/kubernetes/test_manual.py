@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.image import NAME
 from support.kubernetes_page import (
     HELM_SECTIONS,
-    ROOT,
     WEAVEIPAM,
     User,
     cluster_is_closed,
     nodes_are_clean,
     pods_reach_each_other,
     sections,
+    user_of_new_cluster,
 )
 
 REPLACE_CONFIGURATION = "Replace an edited network configuration"
@@ -40,15 +38,8 @@ CHOSEN = "10.244."
 @pytest.fixture
 def user(kubernetes_machine: None, tmp_path: Path) -> Iterator[User]:  # noqa: ARG001 - skips elsewhere
     """A user of a cluster with three nodes, which have the image of these sources."""
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster("test-manual")
-    try:
-        cluster.start(3, lambda _: None)
-        cluster.load(NAME)
-        yield User(cluster, tmp_path)
-    finally:
-        cluster.stop()
+    with user_of_new_cluster("manual", 3, tmp_path, NAME) as user:
+        yield user
 
 
 def controller_has_seen_all_nodes(user: User) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import socket
 import threading
 from collections.abc import Iterable, Iterator
@@ -16,15 +14,13 @@ import pytest
 
 from simulations.testbeds import metallb
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from support import add_on
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import PATIENCE_S, User, sections
+from support.kubernetes_page import PATIENCE_S, User, sections, user_of_new_cluster
 from support.management import until
 from support.metallb import install_metallb
 from support.supplied import supplied
-from weaveipam import __version__
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
@@ -48,13 +44,7 @@ def user(tmp_path: Path) -> Iterator[User]:
     """A user of two control plane nodes with another pod network, MetalLB, and Services that echo."""
     for name in metallb.BINARIES:
         supplied(name)
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"metallb-{os.getpid()}")
-    try:
-        cluster.start(2, print)
-        cluster.load(f"registry.example.org/weaveipam:{__version__}")
-        user = User(cluster, tmp_path)
+    with user_of_new_cluster("metallb", 2, tmp_path) as user:
         for node in user.nodes:
             add_on.configure_pod_network(user, node)
         user.run(f"kubectl label nodes --all {EXCLUDED}=")
@@ -64,8 +54,6 @@ def user(tmp_path: Path) -> Iterator[User]:
             user.run(f"kubectl expose pod echo --name s{number} --type LoadBalancer --port {PORT}")
         wait_for_speakers(user)
         yield user
-    finally:
-        cluster.stop()
 
 
 def addresses_of(user: User) -> list[str]:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import re
-import shutil
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,14 +14,12 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.kubernetes import observe, workload
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from support import add_on
 from support.add_on import nad
 from support.chart import ROOT, needs_helm
-from support.kubernetes_page import User, sections, shell
+from support.kubernetes_page import User, sections, shell, user_of_new_cluster
 from support.management import until
 from support.supplied import supplied
-from weaveipam import __version__
 
 pytestmark = [
     needs_helm,
@@ -55,19 +51,11 @@ def user(tmp_path: Path) -> Iterator[User]:
     """A user of two nodes with another pod network and Multus."""
     for name in add_on.MULTUS_BINARIES:
         supplied(name)
-    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
-    remove_leftovers()
-    cluster = Cluster(f"multus-{os.getpid()}")
-    try:
-        cluster.start(2, print)
-        cluster.load(f"registry.example.org/weaveipam:{__version__}")
-        user = User(cluster, tmp_path)
+    with user_of_new_cluster("multus", 2, tmp_path) as user:
         for node in user.nodes:
             add_on.configure_pod_network(user, node)
         add_on.install_multus(user)
         yield user
-    finally:
-        cluster.stop()
 
 
 @pytest.fixture

@@ -23,7 +23,8 @@ from weaveipam.cli.pool_usage import NODE_COLUMNS
 from weaveipam.cli.program import program
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.routes import RoutesConfig, load_routes
-from weaveipam.controller.pools.spec import address_set, table_of
+from weaveipam.controller.address_set import address_set
+from weaveipam.controller.pools.spec import table_of
 from weaveipam.daemon.kubernetes.pod_cache import Namespace, PodLookup
 
 ROOT = Path(__file__).resolve().parents[2]

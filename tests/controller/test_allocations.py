@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, aclosing
 from ipaddress import ip_address
 from typing import Any
 
 import pytest
 
+from ring.address import Family, Range
 from simulations.testbeds.hosts.processes import Daemon
 from support.daemon_clients import Counting, manager_for
 from support.management import until
 from weaveipam.client.errors import RefusedError
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.allocations import (
     RESPONSE_TIMEOUT_S,
     DaemonAllocations,
@@ -25,22 +27,23 @@ from weaveipam.controller.allocations import (
 )
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.contract import claim_for, key_for
-from weaveipam.controller.pools.spec import AddressSet, address_set, without
 
 KEYS = [key_for("cluster-api", ("default", name)) for name in "abc"]
 
 
-Factory = Callable[[Daemon, AddressSet], DaemonAllocations]
+Wanted = Mapping[Family, tuple[Range, ...]]
+"""The addresses that a leader needs. A test that changes them passes a dictionary."""
+Factory = Callable[[Daemon, Wanted], DaemonAllocations]
 
 
 @pytest.fixture
 async def allocations_at() -> AsyncIterator[Factory]:
     """Returns the allocations of a new leader at a daemon, for some addresses of the default network."""
 
-    def create(daemon: Daemon, wanted: AddressSet) -> DaemonAllocations:
+    def create(daemon: Daemon, wanted: Wanted) -> DaemonAllocations:
         own = InternalClient(str(daemon.socket))
         stack.push_async_callback(own.aclose)
-        return DaemonAllocations(manager_for(own), "claims", lambda: {"default": wanted})
+        return DaemonAllocations(manager_for(own), "claims", lambda: {"default": AddressSet(wanted)})
 
     async with AsyncExitStack() as stack:
         yield create
@@ -54,7 +57,7 @@ def ranges(daemon: Daemon) -> dict[str, Any]:
 @pytest.mark.slow
 async def test_allocations(daemon: Daemon, allocations_at: Factory) -> None:
     """The pool follows the objects, and each address has one user."""
-    wanted: AddressSet = {}
+    wanted = dict(AddressSet())
     allocations = allocations_at(daemon, wanted)
     await allocations.sync_pools()
     assert await allocations.refresh()
@@ -140,7 +143,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     began = time.monotonic()
     with pytest.raises(UnavailableError, match="owned by a"):
         await leader.allocate(KEYS[1], AddressRange.of("10.1.0.2"))
-    assert not without(address_set(["10.1.0.0/26"]), leader.unavailable().ranges)
+    assert address_set(["10.1.0.0/26"]) <= leader.unavailable().ranges
     for _ in range(2):
         await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
     assert time.monotonic() - began < RESPONSE_TIMEOUT_S, "nothing has waited for the daemon"
@@ -181,7 +184,7 @@ async def test_held_addresses_are_avoided_and_keep_their_pool(
 
     It chooses addresses itself, and would otherwise delete a restored pool that no object needs yet.
     """
-    wanted = address_set(["10.1.0.0/24"])
+    wanted = dict(address_set(["10.1.0.0/24"]))
     allocations = allocations_at(daemon, wanted)
     await allocations.sync_pools()
     daemon.ask("PATCH", "/v1/pools/claims", {"hold": ["10.1.0.0/30"]})
@@ -212,5 +215,5 @@ async def test_allocations_that_fail_together_read_the_ring_once(pair: list[Daem
         )
 
     assert {UnavailableError} == {*map(type, errors)}
-    assert not without(address_set(map(str, ips)), allocations.unavailable().ranges)
+    assert address_set(map(str, ips)) <= allocations.unavailable().ranges
     assert sum(request.startswith("GET /v1/ring") for request in counting.requests) == 1

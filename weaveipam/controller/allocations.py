@@ -33,9 +33,10 @@ from weaveipam.client.errors import (
     RefusedError,
 )
 from weaveipam.client.results import Allocation
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, texts_of, without
+from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 
@@ -142,7 +143,7 @@ class DaemonAllocations:
     def unavailable(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
         """Returns the addresses of a network that were recently found to be unavailable."""
         entry = self._unavailable.get(network)
-        return entry if entry and self._clock.now() < entry.until else UnavailableAddresses({})
+        return entry if entry and self._clock.now() < entry.until else UnavailableAddresses(AddressSet())
 
     async def refresh(self) -> bool:
         """Reloads all of the controller's allocations. Returns whether every member responded."""
@@ -244,7 +245,7 @@ class DaemonAllocations:
         stalls the daemon of a large cluster for long enough that further allocations would time out.
         """
         async with self._owner_lock:
-            if not without({ip.family: (ip.addresses,)}, self.unavailable(network).ranges):
+            if AddressSet.of(ip.family, ip.addresses) <= self.unavailable(network).ranges:
                 return
             owner = (await self._daemon.lookup(ip.address, network=network, local=True)).owner
             owned = [run["range"] for run in await self._daemon.ring(network) if run["owner"] == owner]
@@ -312,10 +313,10 @@ class DaemonAllocations:
 
     def unpooled(self) -> AddressSet:
         """Returns the controller's addresses in the default network that are not in any pool yet."""
-        remaining = self._needed_addresses().get(DEFAULT_NETWORK, {})
+        remaining = self._needed_addresses().get(DEFAULT_NETWORK, AddressSet())
         for table in self._pools.tables.values():
             if remaining and _network(table) == DEFAULT_NETWORK:
-                remaining = without(remaining, _ranges(table))
+                remaining -= _ranges(table)
         return remaining
 
     def depends_on(self, pool: str) -> bool:
@@ -323,8 +324,8 @@ class DaemonAllocations:
         table = self._pools.tables.get(pool)
         if table is None or pool in self._source_pools:
             return pool in self._source_pools
-        wanted = self._needed_addresses().get(_network(table), {})
-        return _managed_by(table) == self._name or without(wanted, _ranges(table)) != wanted
+        wanted = self._needed_addresses().get(_network(table), AddressSet())
+        return _managed_by(table) == self._name or bool(wanted & _ranges(table))
 
     async def sync_pools(self) -> None:
         """
@@ -349,7 +350,7 @@ class DaemonAllocations:
             refusals = []
             for network, tables in networks.items():
                 try:
-                    await self._sync_network(network, tables, wanted.get(network, {}))
+                    await self._sync_network(network, tables, wanted.get(network, AddressSet()))
                 except RefusedError as error:  # one network must not block the others
                     refusals.append(error)
             if refusals:
@@ -369,7 +370,7 @@ class DaemonAllocations:
         is_needed = bool(unpooled)
         self._source_pools.add(own_pool)
         for name, table in other_pools.items():
-            if unpooled and (rest := without(unpooled, _ranges(table))) != unpooled:
+            if unpooled and (rest := unpooled - _ranges(table)) != unpooled:
                 self._source_pools.add(name)
                 unpooled = rest
         await self._set_ranges(own_pool, network, unpooled)
@@ -399,10 +400,10 @@ class DaemonAllocations:
         blocks only the removal.
         """
         table = self._pools.tables.get(pool)
-        old = _ranges(table) if table else {}
-        if without(ranges, old):
-            await self._write_pool(pool, network, address_set([*texts_of(ranges), *texts_of(old)]))
-        if without(old, ranges):
+        old = _ranges(table) if table else AddressSet()
+        if ranges - old:
+            await self._write_pool(pool, network, ranges | old)
+        if old - ranges:
             with suppress(RefusedError):  # an address is still in use, so the next call retries
                 await (self._write_pool(pool, network, ranges) if ranges else self._pools.delete(pool))
 

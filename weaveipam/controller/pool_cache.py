@@ -25,16 +25,9 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
 from weaveipam.config.pool_printer import with_real_mode
+from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.log import Log
-from weaveipam.controller.pools.spec import (
-    AddressSet,
-    Table,
-    address_set,
-    camel,
-    union_of,
-    usable_in,
-    without,
-)
+from weaveipam.controller.pools.spec import Table, camel, usable_in
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
@@ -146,7 +139,7 @@ class PoolCache:
 
     def note_draining(self, name: str, origin: Origin, addresses: AddressSet) -> None:
         """Records which addresses are draining from a pool, and notifies the subscribers if they changed."""
-        before = self._draining.pop((name, origin), {})
+        before = self._draining.pop((name, origin), AddressSet())
         if addresses:
             self._draining[name, origin] = addresses
         if addresses != before:
@@ -241,9 +234,7 @@ class PoolCache:
         before = self.tables.get(name)
         if before is not None:
             wait_s = (
-                self._removal_timeout_s(name)
-                if without(usable_in(before), usable_in(table))
-                else CONSENSUS_TIMEOUT_S
+                self._removal_timeout_s(name) if usable_in(before) - usable_in(table) else CONSENSUS_TIMEOUT_S
             )
             self._cache_write_result(name, await self._daemon.replace_pool(name, table, wait=wait_s))
             return

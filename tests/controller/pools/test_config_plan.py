@@ -9,8 +9,9 @@ from hypothesis import strategies as st
 
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.address_set import address_set
 from weaveipam.controller.pools.config_plan import Drain, plan
-from weaveipam.controller.pools.spec import Table, address_set, ranges_of, reserved_in, without
+from weaveipam.controller.pools.spec import Table, ranges_of, reserved_in
 
 FIRST, WIDE, SECOND, IPV6 = "10.32.0.0/24", "10.32.0.0/23", "10.33.0.0/24", "fd00::/64"
 
@@ -30,9 +31,9 @@ def changed(current: Table, *configs: Table) -> Table:
     drain = Drain()
     for applied, wanted in zip(configs, (*configs[1:], configs[-1]), strict=True):
         step = plan(current, applied, wanted, drain)
-        assert not without(address_set(ranges_of(current)), address_set(ranges_of(step.now)))
+        assert address_set(ranges_of(current)) <= address_set(ranges_of(step.now))
         current, drain = stored(current, step.now), step.drain
-        assert not without(step.leaving, reserved_in(current))
+        assert step.leaving <= reserved_in(current)
     return stored(current, step.final) if step.final else {}
 
 

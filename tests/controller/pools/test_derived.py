@@ -12,8 +12,9 @@ from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
+from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import extend_ranges, restrict_ranges
-from weaveipam.controller.pools.spec import address_set, addresses_in, without
+from weaveipam.controller.pools.spec import addresses_in
 from weaveipam.core.protocol.values import Pool
 
 TABLES = st.sampled_from(
@@ -53,8 +54,8 @@ def test_remaining_addresses_keep_their_settings(table: Any, kept: set[int], add
 
     pool = change(restrict_ranges(pool_table(pool), address_set(f"10.0.0.{number}" for number in kept)))
     narrowed = settings_by_address(pool)
-    new = without(address_set(f"10.0.0.{number}" for number in added), addresses_in([pool_table(pool)]))
-    after = settings_by_address(change(extend_ranges(pool_table(pool), new, {})))
+    new = address_set(f"10.0.0.{number}" for number in added) - addresses_in([pool_table(pool)])
+    after = settings_by_address(change(extend_ranges(pool_table(pool), new, AddressSet())))
 
     assert {number: before[number] for number in kept & before.keys()} == narrowed
     assert narrowed.items() <= after.items()

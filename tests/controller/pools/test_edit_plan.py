@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from weaveipam.controller.address_set import texts_of
 from weaveipam.controller.pools.edit_plan import after_drain, plan_edit
-from weaveipam.controller.pools.spec import texts_of
 
 CURRENT = {"name": "lan", "ranges": [{"range": "10.1.0.0/24", "reserve": ["10.1.0.9"]}, "10.2.0.0/24"]}
 

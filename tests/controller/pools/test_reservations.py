@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from weaveipam.controller.address_set import address_set
 from weaveipam.controller.pools.reservations import NetworkRanges, overlaps
-from weaveipam.controller.pools.spec import address_set
 
 
 def ranges_of(*ranges: str, network: str = "default") -> NetworkRanges:

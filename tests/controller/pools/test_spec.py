@@ -8,16 +8,8 @@ import pytest
 
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.pools.spec import (
-    address_set,
-    camel,
-    is_same,
-    object_name,
-    pool_name,
-    snake,
-    spec_of,
-    table_of,
-)
+from weaveipam.controller.address_set import address_set
+from weaveipam.controller.pools.spec import camel, is_same, object_name, pool_name, snake, spec_of, table_of
 
 SPECS: list[dict[str, Any]] = [
     {"ranges": ["10.32.0.0/16"]},

@@ -10,8 +10,8 @@ from cni.nad import read_nad
 from ring.address import parse_address
 from support.cluster_objects import attachment_definition
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pools.derived import extend_ranges
-from weaveipam.controller.pools.spec import texts_of
 from weaveipam.controller.secondary_networks.nads import Layout, Nad
 from weaveipam.controller.secondary_networks.plan import Planner, RunningPods
 from weaveipam.controller.secondary_networks.static_ips import advise_pool, static_ips_of
@@ -46,7 +46,10 @@ def plan(nads: list[Nad], *pools: dict[str, Any], has_whereabouts: bool = False)
     change: tuple[str, ...] = ()
     if missing:
         table = planner.pool_for(nads[0])
-        change = (table["name"], parse_pool({**table, "ranges": extend_ranges(table, missing, {})}).network)
+        change = (
+            table["name"],
+            parse_pool({**table, "ranges": extend_ranges(table, missing, AddressSet())}).network,
+        )
     return *change, *texts_of(missing), *(event.reason for event in events)
 
 

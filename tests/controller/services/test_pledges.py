@@ -8,7 +8,7 @@ import pytest
 
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.pools.spec import address_set
+from weaveipam.controller.address_set import address_set
 from weaveipam.controller.services.ledger import _holds_services
 from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES

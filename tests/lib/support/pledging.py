@@ -13,7 +13,7 @@ from simulations.testbeds.hosts.processes import Daemon, DaemonPlan, HttpError
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import NAMESPACE, install
 from support.balancing import ServiceCluster, serving_services
-from weaveipam.controller.pools.spec import address_set, texts_of
+from weaveipam.controller.address_set import address_set, texts_of
 from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NODES, Client, ExistsError

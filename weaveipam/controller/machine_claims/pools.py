@@ -22,11 +22,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, TypeAlias
 
-from ring.address import Family, Range, union
+from ring.address import Family, Range
+from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant, ClaimQueue
 from weaveipam.controller.machine_claims.contract import Counts, PoolFormat, PoolKey, PoolSettings, is_paused
-from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
@@ -254,10 +254,7 @@ class ClaimPools:
             ranges += [use.ip for use in pool.addresses.values()] if pool.outside else ()
             for family, addresses in ranges:
                 by_network.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
-        return {
-            network: {family: union(ranges) for family, ranges in families.items()}
-            for network, families in by_network.items()
-        }
+        return {network: union_of(families) for network, families in by_network.items()}
 
     def use(self, pool: ClaimPool, holder: Holder, use: UsedAddress) -> None:
         """Records that an address object has an address from a pool."""

@@ -18,15 +18,8 @@ from typing import NamedTuple
 
 from weaveipam.config.pool_patch import MERGED_KEYS
 from weaveipam.config.range_drafts import range_tables
-from weaveipam.controller.pools.spec import (
-    AddressSet,
-    Table,
-    address_set,
-    intersection_of,
-    texts_of,
-    union_of,
-    without,
-)
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of
+from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _SETS = ("exclude", "reserve")
@@ -104,31 +97,29 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     if not current:
         # A pool that a user has deleted is only recreated if its configuration has changed.
         created = {} if wanted == applied else _build_table(new)
-        return Plan(created, created, {}, Drain(), [*new.ranges] if created else [])
+        return Plan(created, created, AddressSet(), Drain(), [*new.ranges] if created else [])
     # Find the ranges to remove. Their addresses must drain, unless a remaining or new range covers them.
-    dropped = without(address_set(old.ranges), address_set(new.ranges))
+    dropped = address_set(old.ranges) - address_set(new.ranges)
     resized = [text for text in live.ranges if _overlaps(text, dropped)]
     for former in map(_split_table, reversed(drain.former)):
         old = _with_former(old, former, drain.ranges)
     removed = ({*old.ranges, *resized, *drain.ranges} - new.ranges.keys()) & live.ranges.keys()
     ranges = _final_ranges(live, old, new, removed)
-    leaving = without(address_set(removed), address_set(ranges))
+    leaving = address_set(removed) - address_set(ranges)
     # The previous plan's reservations are not the user's, so leave them out of the merge.
-    live.sets["reserve"] = without(live.sets["reserve"], address_set(drain.reserved))
+    live.sets["reserve"] -= address_set(drain.reserved)
     sets = {key: _merge_address_set(live.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS}
     settings = _merge_settings(live.settings, old.settings, new.settings) if wanted else live.settings
     if "block_size" in settings:  # a family that is draining still needs its block size
         settings["block_size"] = live.settings.get("block_size", {}) | settings["block_size"]
     final = _build_table(_PoolParts(settings, ranges, sets))
     if not leaving or (final and any(key in settings for key in _CANNOT_DRAIN)):
-        return Plan(final, final, {}, Drain(), sorted(ranges.keys() - live.ranges.keys()))
+        return Plan(final, final, AddressSet(), Drain(), sorted(ranges.keys() - live.ranges.keys()))
     # Until the drain ends, the pool keeps the removed ranges and reserves the addresses that are leaving.
     draining = {text: live.ranges[text] for text in sorted(removed) if _overlaps(text, leaving)}
     interim_ranges = _ranges_during_drain(draining, ranges)
-    reserved = without(leaving, sets["reserve"])
-    now = _build_table(
-        _PoolParts(settings, interim_ranges, {**sets, "reserve": union_of(sets["reserve"], leaving)})
-    )
+    reserved = leaving - sets["reserve"]
+    now = _build_table(_PoolParts(settings, interim_ranges, {**sets, "reserve": sets["reserve"] | leaving}))
     tables = [
         table
         for table in (*drain.former, applied)
@@ -141,8 +132,8 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
 def _with_former(old: _PoolParts, former: _PoolParts, draining: Sequence[str]) -> _PoolParts:
     """Returns the last applied configuration, plus an earlier one's settings for the draining ranges."""
     ranges = {text: entry for text, entry in former.ranges.items() if text in draining}
-    others = without(address_set(former.ranges), without(address_set(draining), address_set(old.ranges)))
-    sets = {key: union_of(old.sets[key], without(former.sets[key], others)) for key in _SETS}
+    others = address_set(former.ranges) - (address_set(draining) - address_set(old.ranges))
+    sets = {key: old.sets[key] | (former.sets[key] - others) for key in _SETS}
     return _PoolParts(old.settings or former.settings, ranges | old.ranges, sets)
 
 
@@ -159,10 +150,10 @@ def _final_ranges(live: _PoolParts, old: _PoolParts, new: _PoolParts, removed: s
         for text, entry in new.ranges.items()
         if text not in staying
         and (text not in old.ranges or _overlaps(text, replaced))
-        and without(address_set([text]), staying_addresses)
+        and address_set([text]) - staying_addresses
     }
     covered = address_set(added)
-    return {text: entry for text, entry in staying.items() if without(address_set([text]), covered)} | added
+    return {text: entry for text, entry in staying.items() if address_set([text]) - covered} | added
 
 
 def _inherited_settings(text: str, live: _PoolParts, old: _PoolParts) -> Table:
@@ -177,7 +168,7 @@ def _ranges_during_drain(draining: Mapping[str, Table], ranges: Mapping[str, Tab
     """Returns the draining ranges, plus the parts of the final ranges that do not overlap them."""
     draining_addresses, entries = address_set(draining), dict(draining)
     for text, entry in ranges.items():
-        for piece in texts_of(without(address_set([text]), draining_addresses)):
+        for piece in texts_of(address_set([text]) - draining_addresses):
             entries[piece] = entry
     return entries
 
@@ -199,7 +190,8 @@ def _merge_settings(live: Table, old: Table, new: Table) -> Table:
 
 def _merge_address_set(live: AddressSet, old: AddressSet, new: AddressSet, leaving: AddressSet) -> AddressSet:
     """Applies the differences between two address sets, but removes no address that is still draining."""
-    return union_of(without(live, without(without(old, new), leaving)), without(new, old))
+    removed, added = old - new - leaving, new - old
+    return (live - removed) | added
 
 
 def _split_table(table: Table) -> _PoolParts:
@@ -221,9 +213,7 @@ def _build_table(parts: _PoolParts) -> Table:
     if not parts.ranges:
         return {}
     pool_addresses = address_set(parts.ranges)
-    list_settings = {
-        key: texts_of(intersection_of(addresses, pool_addresses)) for key, addresses in parts.sets.items()
-    }
+    list_settings = {key: texts_of(addresses & pool_addresses) for key, addresses in parts.sets.items()}
     if sizes := parts.settings.get("block_size"):
         list_settings["block_size"] = [
             sizes.get(family, f"/{family.bits}") for family in sorted(pool_addresses)
@@ -238,5 +228,4 @@ def _without_keys(table: Table, keys: Iterable[str]) -> Table:
 
 
 def _overlaps(text: str, others: AddressSet) -> bool:
-    addresses = address_set([text])
-    return without(addresses, others) != addresses
+    return bool(address_set([text]) & others)

@@ -16,17 +16,12 @@ from weaveipam.config.config import pools_in
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pool_warnings import node_in_pool
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
 from weaveipam.controller.pools.reserved_removal import vacate
-from weaveipam.controller.pools.spec import (
-    Table,
-    addresses_in,
-    is_same,
-    texts_of,
-    without,
-)
+from weaveipam.controller.pools.spec import Table, addresses_in, is_same
 from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining_condition
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.wording import listed
@@ -118,7 +113,7 @@ class ConfigSync:
         live_tables = self._pools.tables.values()
         has_services = any(table.get("services") for table in live_tables)
         applied = {name: table for name, table in wanted.items() if has_services or not table.get("services")}
-        if missing := without(addresses_in(applied.values()), addresses_in(live_tables)):
+        if missing := addresses_in(applied.values()) - addresses_in(live_tables):
             message = (
                 f"no pool of the cluster has {listed(texts_of(missing))}, and only later changes of "
                 f"ConfigMap {NAME} are applied. To use these addresses, add them to a WeavePool"
@@ -174,7 +169,9 @@ class ConfigSync:
                 continue
             if pool_plan.leaving and (obstacle := await self._finish_drain(state, name, plan_of)):
                 conditions[name] = draining_condition(pool_plan, obstacle)
-            self._pools.note_draining(name, "configuration", pool_plan.leaving if name in conditions else {})
+            self._pools.note_draining(
+                name, "configuration", pool_plan.leaving if name in conditions else AddressSet()
+            )
         state.problems = problems
         return conditions
 

@@ -12,6 +12,7 @@ from collections.abc import Collection
 from functools import partial
 
 from weaveipam.config.pools import KEYS
+from weaveipam.controller.address_set import address_set
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.pools.config_sync import ConfigSync
 from weaveipam.controller.pools.deletion import (
@@ -26,7 +27,7 @@ from weaveipam.controller.pools.deletion import (
 )
 from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.controller.pools.reservations import Reservations
-from weaveipam.controller.pools.spec import address_set, camel, object_name, pool_name, ranges_of, spec_of
+from weaveipam.controller.pools.spec import camel, object_name, pool_name, ranges_of, spec_of
 from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_name_addresses

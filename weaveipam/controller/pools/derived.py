@@ -16,15 +16,8 @@ from collections.abc import Iterable, Iterator
 from ring.address import format_address, format_range, meeting, parse_range, subtract
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.range_drafts import link_of, range_tables, written_of
-from weaveipam.controller.pools.spec import (
-    AddressSet,
-    Table,
-    address_set,
-    intersection_of,
-    texts_of,
-    union_of,
-    without,
-)
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
+from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
 
 KEEP_LABEL = "weaveipam.io/keep"
@@ -81,7 +74,7 @@ def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
     single_addresses += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
     return union_of(
         excluded,
-        without(reserved, reservations),
+        reserved - reservations,
         address_set(format_address(*single) for single in single_addresses),
     )
 
@@ -109,11 +102,11 @@ def extend_ranges(table: Table, added: AddressSet, reservations: AddressSet) -> 
     links = [(_link_of(entry), _settings_of(entry)) for entry in entries]
     for family, ranges in added.items():
         for part in ranges:
-            new: AddressSet = {family: (part,)}
-            settings = next((link_settings for link, link_settings in links if not without(new, link)), {})
+            new = AddressSet.of(family, part)
+            settings = next((link_settings for link, link_settings in links if new <= link), {})
             lists = {
-                "exclude": texts_of(intersection_of(new, gateways)),
-                "reserve": texts_of(intersection_of(new, reservations)),
+                "exclude": texts_of(new & gateways),
+                "reserve": texts_of(new & reservations),
             }
             # Part of a subnet can look like a CIDR, but its first and last addresses are usable. Disabling
             # `set_aside` keeps the daemons from excluding them as network and broadcast addresses.
@@ -144,13 +137,14 @@ def _settings_of(entry: Table) -> Table:
 def _link_of(entry: Table) -> AddressSet:
     """Returns the subnet of a range, or its whole address family if the range has no prefix length."""
     family, addresses = parse_range(entry["range"])
-    return {family: (link_of(family, addresses.start, entry.get("prefix_length", 0)),)}
+    return AddressSet.of(family, link_of(family, addresses.start, entry.get("prefix_length", 0)))
 
 
 def restrict_ranges(table: Table, addresses: AddressSet) -> list[Table]:
     """Returns a pool's `ranges` restricted to the given addresses, with their settings unchanged."""
     return [
-        {**entry, "range": format_range(family, part)} | _restrict_address_lists(entry, {family: (part,)})
+        {**entry, "range": format_range(family, part)}
+        | _restrict_address_lists(entry, AddressSet.of(family, part))
         for entry in _explicit_entries(table)
         for family, (whole,) in address_set([entry["range"]]).items()
         for part in meeting(addresses.get(family, ()), whole)
@@ -170,8 +164,4 @@ def _explicit_entries(table: Table) -> Iterator[Table]:
 
 def _restrict_address_lists(entry: Table, addresses: AddressSet) -> Table:
     """Returns the `exclude` and `reserve` lists of a range entry, restricted to the given addresses."""
-    return {
-        key: texts_of(intersection_of(address_set(entry[key]), addresses))
-        for key in _ADDRESS_LISTS
-        if key in entry
-    }
+    return {key: texts_of(address_set(entry[key]) & addresses) for key in _ADDRESS_LISTS if key in entry}

@@ -15,8 +15,9 @@ from collections.abc import Sequence
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.address_set import address_set, texts_of
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
-from weaveipam.controller.pools.spec import Table, address_set, intersection_of, ranges_of, texts_of
+from weaveipam.controller.pools.spec import Table, ranges_of
 
 
 def plan_edit(current: Table, wanted: Table) -> Plan | None:
@@ -47,7 +48,7 @@ def _normalize(current: Table, wanted: Table) -> Table:
     """Returns `wanted` as a replacement for `current`, in the canonical format of `pool_table`."""
     # WeaveReservations may still cover addresses in a removed range, so drop those from `reserve`.
     reserve = address_set(wanted.get("reserve", ()))
-    remaining_reserve = intersection_of(reserve, address_set(ranges_of(wanted)))
+    remaining_reserve = reserve & address_set(ranges_of(wanted))
     return pool_table(
         apply_replacement(parse_pool(current), {**wanted, "reserve": texts_of(remaining_reserve) or None})
     )

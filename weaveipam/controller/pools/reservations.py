@@ -15,8 +15,9 @@ from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import AddressSet, address_set, ranges_of, texts_of, without
+from weaveipam.controller.pools.spec import ranges_of
 from weaveipam.controller.pools.status import short_ranges
 from weaveipam.controller.pools.usage import users_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -156,7 +157,7 @@ class Reservations:
         if reservation is None:
             return _invalid_condition(item["spec"]["addresses"]), DONE
         parts = self._overlaps.get(key, ())
-        if unpooled := without(reservation.addresses, address_set(text for _, text in parts)):
+        if unpooled := reservation.addresses - address_set(text for _, text in parts):
             message = f"{listed(texts_of(unpooled))} is in no pool of network {reservation.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:

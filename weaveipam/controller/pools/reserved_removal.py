@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.results import Allocation
+from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pool_cache import user_of
-from weaveipam.controller.pools.spec import AddressSet, Table, texts_of
+from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.keys import GATEWAY, is_node_key
 from weaveipam.core.protocol.wording import listed
 

@@ -1,5 +1,5 @@
 """
-Converts between the `spec` of a WeavePool and a pool table, and provides set operations on addresses.
+Converts between the `spec` of a WeavePool and a pool table, and reads the addresses of a table.
 
 A spec has the same keys as a table, but in camelCase instead of snake_case. The exception is ranges with
 their own settings: a spec lists them under `subnets`, because a list in the Kubernetes API cannot mix strings
@@ -13,18 +13,15 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeAlias
 
-from ring.address import Family, Range, format_range, parse_range, subtract, union
 from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical
 
 Table: TypeAlias = dict[str, Any]
 """A pool's settings, in the format that `weaveipam.config.pools` parses."""
-
-AddressSet: TypeAlias = dict[Family, tuple[Range, ...]]
-"""A set of IPv4 and IPv6 addresses, as sorted and disjoint ranges for each family."""
 
 INTEGER_MAX = 2**63 - 1
 """The largest integer in the Kubernetes API. Larger values are written as strings."""
@@ -124,7 +121,7 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
     for key in ("exclude", "reserve"):  # these mean the same on the pool as on a range
         texts = [text for entry in ranges for text in entry.pop(key, ())]
         if key == "reserve" and shared:
-            texts = texts_of(without(address_set(texts), shared))
+            texts = texts_of(address_set(texts) - shared)
         if texts:
             table[key] = texts
     spec = _build_spec(table, ranges)
@@ -192,46 +189,9 @@ def usable_in(table: Table) -> AddressSet:
     """Returns the addresses of a pool, minus those that it excludes."""
     ranges = [{"range": entry} if isinstance(entry, str) else entry for entry in table["ranges"]]
     excluded = [text for entry in (table, *ranges) for text in entry.get("exclude", ())]
-    return without(address_set(entry["range"] for entry in ranges), address_set(excluded))
-
-
-def without(addresses: AddressSet, others: AddressSet) -> AddressSet:
-    """Returns the set difference: the addresses that are not in `others`."""
-    by_family = {family: subtract(ranges, others.get(family, ())) for family, ranges in addresses.items()}
-    return {family: ranges for family, ranges in by_family.items() if ranges}
-
-
-def intersection_of(addresses: AddressSet, others: AddressSet) -> AddressSet:
-    """Returns the intersection of two address sets."""
-    return without(addresses, without(addresses, others))
-
-
-def union_of(*sets: AddressSet) -> AddressSet:
-    """Returns the union of the address sets."""
-    by_family = {
-        family: union(part for addresses in sets for part in addresses.get(family, ())) for family in Family
-    }
-    return {family: ranges for family, ranges in by_family.items() if ranges}
+    return address_set(entry["range"] for entry in ranges) - address_set(excluded)
 
 
 def addresses_in(tables: Iterable[Table]) -> AddressSet:
     """Returns all addresses of the given pools, including excluded addresses."""
     return address_set(text for table in tables for text in ranges_of(table))
-
-
-def address_set(texts: Iterable[str]) -> AddressSet:
-    """
-    Parses ranges into an address set.
-
-    Raises:
-        ValueError: one of the strings is not a valid range.
-    """
-    by_family: dict[Family, list[Range]] = {}
-    for family, addresses in map(parse_range, texts):
-        by_family.setdefault(family, []).append(addresses)
-    return {family: union(ranges) for family, ranges in by_family.items()}
-
-
-def texts_of(addresses: AddressSet) -> list[str]:
-    """Formats an address set as a sorted list of ranges. This is the inverse of `address_set`."""
-    return [format_range(family, part) for family in sorted(addresses) for part in addresses[family]]

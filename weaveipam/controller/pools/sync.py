@@ -29,6 +29,7 @@ from typing import NamedTuple
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.pool_warnings import node_in_pool
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.pool_cache import NOT_READY_REASON, pending_change_condition, refusal_of
 from weaveipam.controller.pools.config_plan import Plan
@@ -39,17 +40,13 @@ from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import (
     Table,
-    address_set,
     addresses_in,
-    intersection_of,
     is_same,
     ranges_of,
     reserved_in,
     spec_of,
     table_of,
-    texts_of,
     usable_in,
-    without,
 )
 from weaveipam.controller.pools.status import counts_of, short_ranges
 from weaveipam.controller.pools.usage import PoolCounts, users_of
@@ -158,7 +155,7 @@ class PoolSync:
             item = await self._record_draining(item, drain_plan.drain.ranges)
         else:
             self.drains.pop(key, None)
-            self._pools.note_draining(pool, "object", {})
+            self._pools.note_draining(pool, "object", AddressSet())
             item = await self._record_draining(item, ())
             self._synced[key] = _Synced(_revision_of(item), table, reserved)
         self._reservations.note_applied(pool, reserved)
@@ -191,11 +188,11 @@ class PoolSync:
         # them. The status alone does not identify them all, because a derived pool gains addresses together
         # with their reservations, before the status is updated.
         recorded = (*(item.get("status") or {}).get("reserved", ()), *self._reservations.shares.get(pool, ()))
-        still_reserved = intersection_of(address_set(recorded), reserved_in(table))
+        still_reserved = address_set(recorded) & reserved_in(table)
         if is_same(table_of(item, texts_of(still_reserved)), parse_pool(table)):
             return item
         reserved_by_spec = address_set((item.get("spec") or {}).get("reserve") or ())
-        spec = spec_of(table, without(still_reserved, reserved_by_spec)) | (
+        spec = spec_of(table, still_reserved - reserved_by_spec) | (
             {} if pool == item["metadata"]["name"] else {"name": pool}
         )
         item = await self._objects.write_spec(item, spec)
@@ -261,7 +258,7 @@ class PoolSync:
         table = self._pools.tables.get(pool)
         if refusal.reason != "InUse" or table is None:
             return refusal
-        removed = without(usable_in(table), usable_in(wanted))
+        removed = usable_in(table) - usable_in(wanted)
         users = await users_of(self._daemon, wanted["network"], removed)
         if not users:
             return refusal
@@ -283,7 +280,7 @@ class PoolSync:
             for name, table in self._pools.tables.items()
             if name != wanted["name"] and may_shrink(table)
             if table.get("network", DEFAULT_NETWORK) == wanted["network"]
-            if intersection_of(addresses_in([table]), addresses)
+            if addresses_in([table]) & addresses
         ]
 
     async def note_reserved(self, item: Object, reserved: Collection[str]) -> Object:
@@ -328,7 +325,7 @@ def _omitted_derived_ranges(table: Table, wanted: Table, draining: Collection[st
         and wanted["labels"].get(KEEP_LABEL) != "true"
     ):
         with suppress(ValueError):  # the daemon explains what is wrong
-            return restrict_ranges(table, without(addresses_in([table]), addresses_in([wanted])))
+            return restrict_ranges(table, addresses_in([table]) - addresses_in([wanted]))
     return []
 
 
@@ -345,9 +342,7 @@ def _omitted_import(table: Table, wanted: Table) -> Table:
     if DIGEST_LABEL in imported and DIGEST_LABEL not in labels:
         with suppress(ValueError):  # the daemon explains what is wrong
             reserved_by_spec = wanted.get("reserve", ())
-            if lost := without(
-                intersection_of(reserved_in(table), addresses_in([wanted])), address_set(reserved_by_spec)
-            ):
+            if lost := (reserved_in(table) & addresses_in([wanted])) - address_set(reserved_by_spec):
                 return {
                     "labels": {**labels, **imported},
                     "reserve": [*reserved_by_spec, *texts_of(lost)],

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection
 
 from weaveipam.client.documents import Document
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pool_cache import user_of
-from weaveipam.controller.pools.spec import AddressSet, texts_of
 
 
 class PoolCounts:

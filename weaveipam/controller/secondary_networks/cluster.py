@@ -14,9 +14,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
+from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reservations import RESERVATIONS
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, union_of
+from weaveipam.controller.pools.spec import Table
 from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, reduce_nad
 from weaveipam.controller.secondary_networks.static_ips import StaticIp, static_ips_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK

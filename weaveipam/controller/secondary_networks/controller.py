@@ -12,10 +12,11 @@ from collections.abc import Collection, Mapping
 from functools import partial
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller, Manager, Unserved
 from weaveipam.controller.pool_cache import NOT_READY_REASON, refusal_of
 from weaveipam.controller.pools.derived import extend_ranges, is_derived
-from weaveipam.controller.pools.spec import AddressSet, Table, addresses_in, texts_of, without
+from weaveipam.controller.pools.spec import Table, addresses_in
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import unlabelled_imports
 from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, nads_in, network_of_pool
@@ -177,6 +178,4 @@ class NadReconciler:
             pool = self._manager.pools.tables.get(name)
             if pool is None or not is_derived(pool):
                 raise RetryError
-            await self._cluster.set_ranges(
-                name, extend_ranges(pool, without(added, addresses_in([pool])), reserved)
-            )
+            await self._cluster.set_ranges(name, extend_ranges(pool, added - addresses_in([pool]), reserved))

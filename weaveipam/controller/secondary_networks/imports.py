@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections import defaultdict
 from contextlib import suppress
 
+from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, addresses_in
+from weaveipam.controller.pools.spec import Table, addresses_in
 from weaveipam.controller.secondary_networks.nads import Layout, network_of_pool
 
 
@@ -22,7 +23,7 @@ def imported_subnet(pool: Table) -> AddressSet:
         address, _, length = text.rpartition("-")
         with suppress(ValueError):
             return address_set([f"{address.replace('-', ':')}/{length}"])
-    return {}
+    return AddressSet()
 
 
 def unlabelled_imports(layout: Layout) -> dict[str, str]:

@@ -14,8 +14,9 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from cni.nad import NadIpam, read_nad
-from ring.address import Family, parse_range, union
-from weaveipam.controller.pools.spec import AddressSet, Table, ranges_of
+from ring.address import parse_range
+from weaveipam.controller.address_set import AddressSet, union_of
+from weaveipam.controller.pools.spec import Table, ranges_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.range_index import RangeIndex
 from weaveipam.kube.client import Kind, Object
@@ -39,11 +40,7 @@ class Nad(NamedTuple):
     @property
     def addresses(self) -> AddressSet:
         """All addresses that the NAD's ranges can assign."""
-        parts = self.ipam.addresses
-        by_family = {
-            family: union(part for part_family, part in parts if part_family is family) for family in Family
-        }
-        return {family: ranges for family, ranges in by_family.items() if ranges}
+        return union_of(*(AddressSet.of(family, part) for family, part in self.ipam.addresses))
 
     @property
     def is_rangeless(self) -> bool:
@@ -110,7 +107,7 @@ class Layout:
         """Records a new or widened pool."""
         self.pools[table["name"]] = table
         for family, part in map(parse_range, ranges_of(table)):
-            self._index.add(network_of_pool(table), {family: (part,)}, table["name"])
+            self._index.add(network_of_pool(table), AddressSet.of(family, part), table["name"])
 
     def pools_in(self, network: str, addresses: AddressSet) -> list[Table]:
         """Returns the pools of a network that contain any of these addresses, sorted by name."""

@@ -24,18 +24,9 @@ from typing import NamedTuple
 from cni.nad import WHEREABOUTS
 from ring.address import Range, format_address
 from weaveipam.config.gateways import NO_GATEWAY
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import is_derived, may_shrink
-from weaveipam.controller.pools.spec import (
-    AddressSet,
-    Table,
-    address_set,
-    addresses_in,
-    intersection_of,
-    ranges_of,
-    texts_of,
-    union_of,
-    without,
-)
+from weaveipam.controller.pools.spec import Table, addresses_in, ranges_of
 from weaveipam.controller.secondary_networks.imports import imported_subnet
 from weaveipam.controller.secondary_networks.nads import Layout, Nad, NetworkIndex, network_of_pool
 from weaveipam.core.protocol.name_pools import size_without_names
@@ -87,8 +78,8 @@ class Planner:
         self._foreign_addresses: dict[str, AddressSet] = {}
         for nad in foreign:
             self._foreign_index.add(layout.network_of(nad), nad.addresses, str(nad))
-            self._foreign_addresses[str(nad)] = union_of(
-                self._foreign_addresses.get(str(nad), {}), nad.addresses
+            self._foreign_addresses[str(nad)] = (
+                self._foreign_addresses.get(str(nad), AddressSet()) | nad.addresses
             )
 
     def _imported_pools(self, nad: Nad) -> list[Table]:
@@ -97,30 +88,30 @@ class Planner:
 
     def _is_imported(self, nad: Nad) -> bool:
         subnets = union_of(*map(imported_subnet, self._imported_pools(nad)))
-        return bool(subnets) and not without(nad.addresses, subnets)
+        return bool(subnets) and nad.addresses <= subnets
 
     def plan(self, nad: Nad) -> NadPlan:
         """Returns the NAD's addresses that are in no pool and may be added to one, and any problems."""
         if nad.ipam.error and nad not in self.foreign:
-            return NadPlan({}, (Event("InvalidConfig", f"pods cannot get an address: {nad.ipam.error}"),))
+            return NadPlan(
+                AddressSet(), (Event("InvalidConfig", f"pods cannot get an address: {nad.ipam.error}"),)
+            )
         if nad.ipam.pools:
-            return NadPlan({})
+            return NadPlan(AddressSet())
         network = self._layout.network_of(nad)
         pools = self._layout.pools_in(network, nad.addresses)
-        missing = without(nad.addresses, addresses_in(pools))
+        missing = nad.addresses - addresses_in(pools)
         if nad in self.foreign:
-            return NadPlan({}, (_not_imported(missing),) if missing else ())
+            return NadPlan(AddressSet(), (_not_imported(missing),) if missing else ())
         if missing and (obstacle := self._find_obstacle(network, missing)):
-            return NadPlan({}, (obstacle,))
+            return NadPlan(AddressSet(), (obstacle,))
         events = [*_conflicts_with_pools(nad, pools)]
         if others := self._foreign_index.overlapping(network, missing):
-            conflicting = intersection_of(
-                missing, union_of(*(self._foreign_addresses[name] for name in others))
-            )
+            conflicting = missing & union_of(*(self._foreign_addresses[name] for name in others))
             events.append(
                 _conflict(conflicting, f"whereabouts manages for {listed(others)} until it is imported")
             )
-            missing = without(missing, conflicting)
+            missing -= conflicting
         if pools and nad.ipam.network_name in self._layout.fallbacks and not nad.ipam.network:
             message = f"network {nad.ipam.network_name} does not exist, so pods share pool {pools[0]['name']}"
             events.append(
@@ -170,13 +161,11 @@ def _conflicts_with_pools(nad: Nad, pools: Iterable[Table]) -> Iterator[Event]:
             use = "assigns to LoadBalancer Services"
         elif manager := pool.get("labels", {}).get(MANAGED_BY_LABEL):
             use = f"holds for {manager}"
-            if not without(nad.addresses, address_set(ranges_of(pool))):
+            if nad.addresses <= address_set(ranges_of(pool)):
                 continue  # a pool serves any range that it contains
         else:
             continue
-        yield _conflict(
-            intersection_of(nad.addresses, address_set(ranges_of(pool))), f"pool {pool['name']} {use}"
-        )
+        yield _conflict(nad.addresses & address_set(ranges_of(pool)), f"pool {pool['name']} {use}")
 
 
 def _conflict(addresses: AddressSet, user: str) -> Event:
@@ -238,10 +227,10 @@ class RunningPods:
                 f"the range gets no pool while another IPAM plugin assigns addresses in it, as to {pods}. "
                 f"Switch that network to weaveipam too, or use another range. {OTHER_VLAN}"
             )
-            return NadPlan({}, (*plan.events, Event("AddressesInUse", message)))
+            return NadPlan(AddressSet(), (*plan.events, Event("AddressesInUse", message)))
         message = (
             f"new pods do not get the addresses that these pods have from an earlier configuration: {pods}. "
             "The pool gets each address when its pod is gone"
         )
         in_use = address_set(format_address(pod_address.family, pod_address.address) for pod_address in users)
-        return NadPlan(without(plan.missing, in_use), (*plan.events, Event("AddressesInUse", message)))
+        return NadPlan(plan.missing - in_use, (*plan.events, Event("AddressesInUse", message)))

@@ -20,8 +20,9 @@ from typing import NamedTuple
 from ring.address import Family, Range, format_address, format_range, parse_address, subtract
 from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.config.range_drafts import edges, link_of
+from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import is_derived
-from weaveipam.controller.pools.spec import AddressSet, Table, address_set, addresses_in, object_name
+from weaveipam.controller.pools.spec import Table, addresses_in, object_name
 from weaveipam.controller.secondary_networks.nads import Layout, Nad
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
@@ -31,7 +32,7 @@ from weaveipam.kube.pod_addresses import NETWORKS
 
 _USUAL_LENGTH = {Family.V4: 24, Family.V6: 64}
 """The prefix length to suggest if no pod specifies one."""
-_EVERYTHING: AddressSet = {family: (Range(0, family.size),) for family in Family}
+_EVERYTHING = AddressSet({family: (Range(0, family.size),) for family in Family})
 _SUBNETS_MAX = 4
 """The maximum number of subnets in a suggestion, which must fit into an event."""
 
@@ -68,7 +69,7 @@ def advise_pool(layout: Layout, nad: Nad, requested: Sequence[StaticIp]) -> Even
     network = layout.network_of(nad)
     # `hints` are the addresses whose subnets the suggested pool should cover: the requested addresses that
     # are in no pool, or the NAD's gateways if no pod requests any.
-    hints = [ip for ip in requested if not layout.pools_in(network, {ip.family: (_single(ip),)})]
+    hints = [ip for ip in requested if not layout.pools_in(network, AddressSet.of(ip.family, _single(ip)))]
     problem = f"no pool contains {listed(sorted(set(map(str, hints))))}"
     if requested and not hints:
         return None
@@ -106,7 +107,7 @@ def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Tabl
     for family, subnet, length in sorted(
         {(hint.family, _subnet(hint), hint.prefix_length) for hint in hints}
     ):
-        pooled = addresses_in(layout.pools_in(network, {family: (subnet,)})).get(family, ())
+        pooled = addresses_in(layout.pools_in(network, AddressSet.of(family, subnet))).get(family, ())
         if not pooled:
             ranges.append(format_range(family, subnet))
             continue

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from ring.address import Range
 from weaveipam.client.errors import IncompleteError, RefusedError
 from weaveipam.client.results import Allocation
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import (
     assignable_in,
     has_link_settings,
@@ -22,16 +23,7 @@ from weaveipam.controller.pools.derived import (
     restrict_ranges,
     withheld_addresses,
 )
-from weaveipam.controller.pools.spec import (
-    AddressSet,
-    Table,
-    address_set,
-    addresses_in,
-    intersection_of,
-    texts_of,
-    union_of,
-    without,
-)
+from weaveipam.controller.pools.spec import Table, addresses_in
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import imported_subnet
 from weaveipam.controller.secondary_networks.nads import (
@@ -87,8 +79,8 @@ class SurplusCollector:
         if due := sorted(self._unused.keys() & before.keys()):
             confirmed = await self._confirm_surplus()
             for name in due:
-                addresses = intersection_of(self._unused[name].addresses, before[name].addresses)
-                await self._remove(name, intersection_of(addresses, confirmed.get(name, {})))
+                addresses = self._unused[name].addresses & before[name].addresses
+                await self._remove(name, addresses & confirmed.get(name, AddressSet()))
         if not surplus:
             return None
         return Result(GRACE_S if self._unused.keys() - before.keys() else IN_USE_S)
@@ -109,10 +101,10 @@ class SurplusCollector:
         for name, pool in layout.pools.items():
             if name in named or not may_shrink(pool):
                 continue
-            remaining = without(addresses_in([pool]), union_of(*needed[name]))
+            remaining = addresses_in([pool]) - union_of(*needed[name])
             if (
                 remaining
-                and (remaining := without(remaining, self._withheld_addresses(pool)))
+                and (remaining := remaining - self._withheld_addresses(pool))
                 and (remaining := self._keep_one_address(pool, remaining))
             ):
                 surplus[name] = remaining
@@ -127,12 +119,12 @@ class SurplusCollector:
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)
-        must_stay = must_stay or bool(intersection_of(self._withheld_addresses(pool), addresses_in([pool])))
-        if not must_stay or not usable or without(usable, surplus):
+        must_stay = must_stay or bool(self._withheld_addresses(pool) & addresses_in([pool]))
+        if not must_stay or not usable or usable - surplus:
             return surplus
         family = min(usable)
         first = usable[family][0].start
-        return without(surplus, {family: (Range(first, first + 1),)})
+        return surplus - AddressSet.of(family, Range(first, first + 1))
 
     def _withheld_addresses(self, pool: Table) -> AddressSet:
         return withheld_addresses(pool, self._cluster.reserved_in(network_of_pool(pool)))
@@ -157,14 +149,14 @@ class SurplusCollector:
         allocations: list[Allocation] = []
         unreachable_owners: set[str] = set()
         for family, parts in surplus.items():
-            (covering_range,) = texts_of({family: (Range(parts[0].start, parts[-1].stop),)})
+            (covering_range,) = texts_of(AddressSet.of(family, Range(parts[0].start, parts[-1].stop)))
             listing = await daemon.listing(network=network, pool=pool["name"], within=covering_range)
             allocations += listing.allocations
             unreachable_owners.update(member.incarnation for member in listing.unanswered)
         if unreachable_owners and network not in by_owner:
             by_owner[network] = await self._read_owners(network)
         unreachable = union_of(
-            *(intersection_of(surplus, by_owner[network].get(owner, {})) for owner in unreachable_owners)
+            *(surplus & by_owner[network].get(owner, AddressSet()) for owner in unreachable_owners)
         )
         in_use = union_of(
             *(
@@ -174,7 +166,7 @@ class SurplusCollector:
             )
         )
         gateways = [allocation for allocation in allocations if allocation.key.startswith(GATEWAY)]
-        return _Unused(without(surplus, union_of(in_use, unreachable)), gateways)
+        return _Unused(surplus - (in_use | unreachable), gateways)
 
     async def _read_owners(self, network: str) -> dict[str, AddressSet]:
         """Returns the addresses that each daemon owns in a network, keyed by the daemon's incarnation."""
@@ -192,13 +184,13 @@ class SurplusCollector:
             if (
                 pool is None
                 or not may_shrink(pool)
-                or not (addresses := without(addresses, self._withheld_addresses(pool)))
+                or not (addresses := addresses - self._withheld_addresses(pool))
             ):
                 return
-            remaining = without(addresses_in([pool]), addresses)
+            remaining = addresses_in([pool]) - addresses
             try:
                 for gateway in self._unused[name].gateways:
-                    if intersection_of(_addresses_of(gateway), addresses):
+                    if _addresses_of(gateway) & addresses:
                         await self._manager.daemon.release(gateway)
                 if remaining:
                     await self._cluster.set_ranges(name, restrict_ranges(pool, remaining))

@@ -22,10 +22,10 @@ from weakref import WeakValueDictionary
 
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.responses import Member
+from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.allocations import RESYNC_S, DaemonAllocations, TakenError, UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import AddressSet, union_of, without
 from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable, key_for, labels_for
 from weaveipam.controller.services.fencing import Fence, LeaderCheck
@@ -62,14 +62,14 @@ class ServiceAllocator:
         self._services = services
         self._releases = controller.queue(self._release_unused, workers=WORKERS)
         self.table = AddressTable(services.wake, self._releases.add)
-        self._ranges: AddressSet = {}
+        self._ranges = AddressSet()
         self._allocations = DaemonAllocations(
             manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, one_address_per_key=True
         )
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
         self._unreachable_nodes: set[str] = set()
         """The daemons on which a release has failed. They are sent no more releases until the next retry."""
-        self._unpooled = UnavailableAddresses({})
+        self._unpooled = UnavailableAddresses(AddressSet())
         """The group addresses that are not in any pool yet."""
         self._blocked_at = 0.0
         self._members: set[object] = set()
@@ -92,8 +92,8 @@ class ServiceAllocator:
         An unreachable owner is no obstacle for addresses that can be entered into the ledger.
         """
         unavailable = self._allocations.unavailable()
-        if unavailable.ranges and (not_exclusive := without(unavailable.ranges, self._ledger.exclusive())):
-            return unavailable._replace(ranges=union_of(not_exclusive, self._unpooled.ranges))
+        if unavailable.ranges and (not_exclusive := unavailable.ranges - self._ledger.exclusive()):
+            return unavailable._replace(ranges=not_exclusive | self._unpooled.ranges)
         return self._unpooled
 
     async def begin(self, fence: Fence) -> None:

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from ring.address import Family, meeting, parse_cidr
+from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.allocations import UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses, topics
@@ -55,7 +56,7 @@ class ClusterState:
     """The labels of each namespace."""
     nodes: dict[str, Collection[AddressRange]] = field(default_factory=dict)
     """The addresses of each ready node."""
-    unavailable: UnavailableAddresses = field(default=UnavailableAddresses({}))
+    unavailable: UnavailableAddresses = field(default=UnavailableAddresses(AddressSet()))
     """The addresses that the daemons cannot allocate at the moment."""
 
     def is_unavailable(self, ip: AddressRange) -> bool:

@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 
-from ring.address import meeting, union
+from ring.address import meeting
+from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.free_list import AddressRange
-from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import POOLS, Service, parse_ips
 from weaveipam.controller.services.sources import AddressSource, source_from_group
@@ -118,10 +118,7 @@ class Catalog:
     def group_ranges(self) -> AddressSet:
         """Returns the combined ranges of all groups."""
         subranges = [subrange for group in self.groups.values() for subrange in group.subranges]
-        return {
-            family: union(subrange.ranges[0] for subrange in subranges if subrange.family is family)
-            for family in {subrange.family for subrange in subranges}
-        }
+        return union_of(*(AddressSet.of(subrange.family, subrange.ranges[0]) for subrange in subranges))
 
     def source_of(self, ip: AddressRange, service: Service) -> AddressSource | None:
         """

@@ -21,16 +21,11 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import (
-    AddressSet,
-    Table,
-    addresses_in,
-    intersection_of,
-    without,
-)
+from weaveipam.controller.pools.spec import Table, addresses_in
 from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES, SERVICES_LABEL
 from weaveipam.kube.client import CONFIG_MAPS, Object
@@ -101,12 +96,12 @@ class ServiceLedger:
         item = self._config_map
         ledger = Ledger.of(item)
         if ledger.data.get(UNRECORDED, "").count(" ") + 1 >= UNRECORDED_MAX:
-            return {}
+            return AddressSet()
         if self._pledged is None or self._pledged[0] is not item:
             self._pledged = item, Pledges.read(ledger).common_to(self._required)
         # A pledge can be outdated, so it counts only for the pools that are still configured for Services.
-        pledged = intersection_of(self._pledged[1], self._unshared_addresses(ledger))
-        return without(pledged, self._manager.pools.held(DEFAULT_NETWORK))
+        pledged = self._pledged[1] & self._unshared_addresses(ledger)
+        return pledged - self._manager.pools.held(DEFAULT_NETWORK)
 
     async def is_exclusive(self, ip: AddressRange) -> bool:
         """Returns whether an address is exclusive, after refreshing the member list if it is stale."""
@@ -227,9 +222,7 @@ class ServiceLedger:
 
         def narrow() -> Pledges:
             tables = self._tables()
-            return pledges.without(
-                without(addresses_in(tables), addresses_in(filter(_holds_services, tables)))
-            )
+            return pledges.without(addresses_in(tables) - addresses_in(filter(_holds_services, tables)))
 
         if narrow() == pledges:
             return pledges
@@ -239,7 +232,7 @@ class ServiceLedger:
     def _unshared_addresses(self, ledger: Ledger) -> AddressSet:
         """Returns the addresses of the Service pools that no other client uses."""
         shared = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
-        return without(addresses_in(filter(_holds_services, self._tables())), addresses_in(shared))
+        return addresses_in(filter(_holds_services, self._tables())) - addresses_in(shared)
 
     def _tables(self) -> list[Table]:
         """Returns the pool definitions of the default network, from which Services get their addresses."""
@@ -247,7 +240,7 @@ class ServiceLedger:
         return [table for table in tables if table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK]
 
     def _is_exclusive_cached(self, ip: AddressRange) -> bool:
-        return not without({ip.family: (ip.addresses,)}, self.exclusive())
+        return AddressSet.of(ip.family, ip.addresses) <= self.exclusive()
 
     async def _read_members(self, max_age_s: float = MEMBER_CACHE_S) -> None:
         async with self._read_lock:  # concurrent callers share one read

@@ -19,9 +19,10 @@ from base64 import b64encode
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from functools import reduce
+from operator import and_
 from typing import NamedTuple
 
-from weaveipam.controller.pools.spec import AddressSet, address_set, intersection_of, texts_of, without
+from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.kube.service_ledger import WITHDRAWN, Ledger, digest_of
 
 PLEDGE, RANGES, MEMBERS = "pledge.", "ranges.", "members."
@@ -92,21 +93,21 @@ class Pledges:
     def without(self, addresses: AddressSet) -> Pledges:
         """Returns a copy in which no pledge includes these addresses."""
         remaining = {
-            text: " ".join(texts_of(without(pledged, addresses)))
+            text: " ".join(texts_of(pledged - addresses))
             for text in set(self.ranges.values())
-            if intersection_of(pledged := address_set(text.split()), addresses)
+            if (pledged := address_set(text.split())) & addresses
         }
         return Pledges({holder: remaining.get(text, text) for holder, text in self.ranges.items()})
 
     def common_to(self, pledgers: Iterable[Pledger]) -> AddressSet:
         """Returns the addresses that all these daemons have pledged, or none if there is no daemon."""
         pledged = [address_set(text.split()) for text in set(map(self._of, pledgers))]
-        return reduce(intersection_of, pledged) if pledged else {}
+        return reduce(and_, pledged) if pledged else AddressSet()
 
     def lacking(self, pledgers: Collection[Pledger], addresses: AddressSet) -> list[Pledger]:
         """Returns the daemons that have not pledged all these addresses."""
         texts = set(map(self._of, pledgers))
-        incomplete = {text for text in texts if without(addresses, address_set(text.split()))}
+        incomplete = {text for text in texts if addresses - address_set(text.split())}
         return [pledger for pledger in pledgers if self._of(pledger) in incomplete]
 
     def _of(self, pledger: Pledger) -> str:

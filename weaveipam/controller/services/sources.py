@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, cast
 
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
+from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.free_list import AddressRange, FreeList, Span
-from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import Announced, Announcers, Mode
@@ -119,7 +119,7 @@ class AddressSource:
     """The nodes and interfaces that may announce a group's addresses. For pools, the daemons know them."""
     preallocated: Mapping[AddressRange, str] = field(default_factory=dict)
     """The Service for which each preallocated address is reserved, as `NAMESPACE/NAME`."""
-    draining: AddressSet = field(default_factory=dict)
+    draining: AddressSet = field(default_factory=AddressSet)
     """The addresses that will be removed from the pool as soon as all of them are free."""
 
     def __str__(self) -> str:
@@ -173,7 +173,7 @@ def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressS
         subranges=tuple(subranges),
         is_disabled=pool.disabled,
         is_restricted=pool.restricted,
-        draining=draining or {},
+        draining=draining or AddressSet(),
         selectors=(pool.namespace_selector, pool.pod_selector),
         preallocated={
             AddressRange(

@@ -2,6 +2,8 @@
 name: test
 
 on:
+  push:
+    branches: [main]
   pull_request:
   workflow_call:
 
@@ -10,11 +12,13 @@ permissions:
 
 jobs:
   test:
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
+        # The architectures of the image.
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
         # The oldest and newest versions that pyproject.toml lists.
         python: ["3.11", "3.14"]
     env:
@@ -29,6 +33,8 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       # Ubuntu's AppArmor policy denies Chromium the user namespaces that its sandbox needs.
-      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      # The arm64 runner has no Chromium.
+      - if: runner.arch == 'X64'
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make check
       - run: make test

@@ -1,10 +1,12 @@
 # Publishes a release when its tag is pushed. After all tests pass, it pushes the image, publishes the files
 # that refer to the image, and finally pushes the chart.
+# A manual run is a rehearsal: it runs the same tests and builds, and publishes nothing.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions: {}
 
@@ -34,6 +36,7 @@ jobs:
       packages: write
     outputs:
       image: ${{ steps.name.outputs.image }}
+      tag: ${{ steps.name.outputs.tag }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -42,13 +45,14 @@ jobs:
         id: name
         run: |
           version=$(python3 -B -c 'import weaveipam; print(weaveipam.__version__)')
-          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+          if [ "$GITHUB_REF_TYPE" = tag ] && [ "$GITHUB_REF_NAME" != "v$version" ]; then
             echo "::error::The tag is $GITHUB_REF_NAME, but weaveipam/__init__.py has the version $version." \
               "Change the version, or push the tag v$version."
             exit 1
           fi
           python3 -B -m tools.release.version --check
           echo "image=ghcr.io/${GITHUB_REPOSITORY,,}:$version" >> "$GITHUB_OUTPUT"
+          echo "tag=v$version" >> "$GITHUB_OUTPUT"
       - uses: docker/setup-qemu-action@96fe6ef7f33517b61c61be40b68a1882f3264fb8 # v4.2.0
         with:
           platforms: arm64
@@ -63,12 +67,12 @@ jobs:
           context: .
           file: deploy/Dockerfile
           platforms: linux/amd64,linux/arm64
-          push: true
+          push: ${{ github.event_name == 'push' }}
           tags: ${{ steps.name.outputs.image }}
           labels: |
             org.opencontainers.image.source=${{ github.server_url }}/${{ github.repository }}
             org.opencontainers.image.revision=${{ github.sha }}
-            org.opencontainers.image.version=${{ github.ref_name }}
+            org.opencontainers.image.version=${{ steps.name.outputs.tag }}
 
   files:
     needs: image
@@ -79,25 +83,35 @@ jobs:
       contents: write
     env:
       IMAGE: ${{ needs.image.outputs.image }}
+      TAG: ${{ needs.image.outputs.tag }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       - name: Build the files
         run: |
-          downloads="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+          downloads="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$TAG"
           make release IMAGE="$IMAGE" DOWNLOAD_URL="$downloads"
       - name: Run the demo of the wheel
         run: make demo WHEEL=1 ARGS=--loopback
+      - name: Keep the files of a rehearsal
+        if: github.event_name != 'push'
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: dist
+          path: dist
+          retention-days: 7
       - name: Publish the files
+        if: github.event_name == 'push'
         env:
           GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}
         run: |
-          changes="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md"
-          gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" \
-            --title "weaveipam $GITHUB_REF_NAME" --notes "The image is \`$IMAGE\`. [What is new]($changes)"
+          changes="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$TAG/CHANGELOG.md"
+          gh release create "$TAG" dist/* --repo "$GITHUB_REPOSITORY" \
+            --title "weaveipam $TAG" --notes "The image is \`$IMAGE\`. [What is new]($changes)"
 
   chart:
+    if: github.event_name == 'push'
     needs: files
     runs-on: ubuntu-24.04
     timeout-minutes: 10

@@ -70,23 +70,36 @@ def test_the_schedule_covers_all_nightly_tests() -> None:
     assert f"\nPARTS := {' '.join(job['strategy']['matrix']['part'])}\n" in (ROOT / "Makefile").read_text()
 
 
-@pytest.mark.parametrize("tag", [f"v{__version__}", __version__, f"v{__version__}-rc1", "v0.1.0"])
-def test_only_the_tag_of_the_version_is_released(tag: str, tmp_path: Path) -> None:
+def test_a_rehearsal_skips_only_the_publishing() -> None:
+    """Only a pushed tag publishes the image, the files and the chart, and a manual run does all the rest."""
+    pushed = "github.event_name == 'push'"
+    jobs = workflow()["jobs"]
+
+    assert f"${{{{ {pushed} }}}}" == jobs["image"]["steps"][-1]["with"]["push"]
+    assert {"chart": pushed} == {name: job["if"] for name, job in jobs.items() if "if" in job}
+    for step in jobs["image"]["steps"] + jobs["files"]["steps"]:
+        assert ("GH_TOKEN" in step.get("env", {})) == (step.get("if") == pushed), step
+
+
+@pytest.mark.parametrize("ref", ["main", f"v{__version__}", __version__, f"v{__version__}-rc1", "v0.1.0"])
+def test_only_the_tag_of_the_version_is_released(ref: str, tmp_path: Path) -> None:
     """
-    The tag must match the version before anything is pushed.
+    The tag must match the version before anything is pushed, whereas a branch can be rehearsed.
 
     The image is the lowercase repository name.
     """
     _checkout, step, *_ = workflow()["jobs"]["image"]["steps"]
     output = tmp_path / "output"
-    environ = {"GITHUB_REF_NAME": tag, "GITHUB_REPOSITORY": "Example/WeaveIPAM", "GITHUB_OUTPUT": str(output)}
+    environ = {"GITHUB_REF_NAME": ref, "GITHUB_REPOSITORY": "Example/WeaveIPAM", "GITHUB_OUTPUT": str(output)}
+    environ["GITHUB_REF_TYPE"] = "branch" if ref == "main" else "tag"
     command = ["bash", "-e", "-c", step["run"]]
     ran = subprocess.run(
         command, cwd=ROOT, env=os.environ | environ, capture_output=True, text=True, timeout=60, check=False
     )
 
-    if tag == f"v{__version__}":
-        assert (0, f"image=ghcr.io/example/weaveipam:{__version__}\n") == (ran.returncode, output.read_text())
+    if ref in {"main", f"v{__version__}"}:
+        outputs = f"image=ghcr.io/example/weaveipam:{__version__}\ntag=v{__version__}\n"
+        assert (0, outputs) == (ran.returncode, output.read_text())
     else:
         assert (1, False) == (ran.returncode, output.exists())
-        assert f"The tag is {tag}, but weaveipam/__init__.py has the version {__version__}." in ran.stdout
+        assert f"The tag is {ref}, but weaveipam/__init__.py has the version {__version__}." in ran.stdout

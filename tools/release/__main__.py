@@ -52,7 +52,7 @@ def write(image: Image, directory: Path, download_url: str) -> None:
     for name, text in texts.items():
         (directory / name).write_text(text)
     plugin.package(directory, download_url)
-    chart.package(helm, image, directory)
+    chart.package(helm, image, directory, download_url)
     # This builds the sdist, and then the wheel from the sdist, which proves that the sdist is complete.
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(directory), str(version.ROOT)]
     subprocess.run(command, check=True)  # noqa: S603 - run without a shell
@@ -68,7 +68,7 @@ def main() -> str | None:
     parser = argparse.ArgumentParser(prog="python -m tools.release")
     parser.add_argument("image", help="the image that the files name; its default tag is the version")
     parser.add_argument("directory", type=Path, help="a new directory for the files")
-    parser.add_argument("--download-url", default="", help="where the files will be published, for Krew")
+    parser.add_argument("--download-url", default="", help="where the files will be published")
     arguments = parser.parse_args()
     try:
         image = Image.parse(arguments.image)

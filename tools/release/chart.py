@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -17,9 +18,11 @@ from weaveipam import __version__
 CHART = DEPLOY / "helm" / "weaveipam"
 
 
-def package(helm: str, image: Image, directory: Path) -> None:
+def package(helm: str, image: Image, directory: Path, download_url: str = "") -> None:
     """
     Writes `weaveipam-VERSION.tgz` into a directory.
+
+    The chart's README installs that file from `download_url`, or else from the current directory.
 
     Raises:
         subprocess.CalledProcessError: Helm has failed, and has printed the reason.
@@ -30,8 +33,24 @@ def package(helm: str, image: Image, directory: Path) -> None:
         values.write_text(_with_image(values.read_text(), image))
         # The defaults for values that users leave empty.
         shutil.copy(values, copy / "manifests" / "defaults.yaml")
+        readme = copy / "README.md"
+        readme.write_text(_adapt_readme(readme.read_text(), image, download_url))
         command = [helm, "package", str(copy), "--destination", str(directory)]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - run without a shell
+
+
+def _adapt_readme(readme: str, image: Image, download_url: str) -> str:
+    """Replaces the chart's location and default image, which the README gives for a checkout."""
+    file = f"{download_url.rstrip('/') or '.'}/{CHART.name}-{__version__}.tgz"
+    replacements = {
+        "deploy/helm/weaveipam": shlex.quote(file),
+        " \\\n  --set image.repository=registry.example.org/weaveipam": "",
+        "`weaveipam`, the chart's version": f"`{image.repository}`, `{image.tag}`",
+    }
+    for old, new in replacements.items():
+        assert old in readme, f"the chart's README.md lacks {old!r}"
+        readme = readme.replace(old, new)
+    return readme
 
 
 def _with_image(values: str, image: Image) -> str:

@@ -2,8 +2,8 @@
 enabled: true
 
 image:
-  # The image without a tag, such as registry.example.org/weaveipam.
-  # The default refers to an image that you load directly onto the nodes.
+  # The image without a tag. A packaged chart defaults to the image of its release, and the chart in a
+  # checkout to an image that you load directly onto the nodes.
   repository: weaveipam
   # Defaults to the chart's version.
   tag: ""

@@ -109,6 +109,18 @@ def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_pat
     assert image in {f"{IMAGE}:1.10@{DIGEST}", f"{IMAGE}@{DIGEST}"}
 
 
+@pytest.mark.parametrize("url", ["", DOWNLOADS])
+def test_the_chart_shows_no_placeholder(helm: str, url: str, tmp_path: Path) -> None:
+    """`helm show` prints the release's image, and a command that needs no checkout."""
+    chart.package(helm, Image.parse("ghcr.io/team/ipam"), tmp_path, url)
+    (package,) = tmp_path.iterdir()
+    shown = run(helm, "show", "all", package)
+
+    assert f"helm install weaveipam {url or './'}{package.name} -n kube-system\n" in shown
+    assert f"`ghcr.io/team/ipam`, `{__version__}`" in shown
+    assert "registry.example.org" not in shown
+
+
 def test_the_wheel_of_the_source_archive_is_complete(dist: Path) -> None:
     """The wheel that is built from the source archive has the version, all modules, and the CNI plugin."""
     (wheel,) = dist.glob("*.whl")

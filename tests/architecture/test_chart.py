@@ -575,6 +575,39 @@ def test_wrong_values_are_refused(values: str, message: str) -> None:
     assert message in done.stderr
 
 
+def test_the_image_of_an_older_release_is_rejected(tmp_path: Path) -> None:
+    """The error gives the reason, and an option that selects the chart's own image."""
+    earlier = tmp_path / "values.yaml"
+    earlier.write_text(f"image: {{tag: 0.5.0, digest: 'sha256:{'5e' * 32}'}}")
+    refusal = helm("template", "weaveipam", CHART, f"--values={earlier}").stderr
+    (advice,) = re.findall(r"Add (--set \S+)", refusal)
+
+    assert "image.tag is 0.5.0, but this chart uses flags" in refusal
+    assert template("") == template(f"--values={earlier} {advice}")
+
+
+@pytest.mark.parametrize(
+    ("version", "tag", "status"),
+    [
+        ("0.7.0", "0.6.0", 1),
+        ("0.10.0", "v0.9.1", 1),
+        ("0.7.2", "0.7.0", 0),
+        ("0.7.0", "0.10.0", 0),
+        ("0.7.0", "0.6.0-custom", 0),
+        ("0.7.0", "0.0.1", 0),
+        ("0.7.0", "1", 0),
+        ("nightly", "0.6.0", 0),
+    ],
+)
+def test_the_oldest_tag_follows_the_chart(version: str, tag: str, status: int, tmp_path: Path) -> None:
+    """Only older minor releases are rejected, so patch releases and custom tags work."""
+    helm("package", CHART, f"--app-version={version}", f"--destination={tmp_path}")
+    (package,) = tmp_path.iterdir()
+    done = helm("template", "weaveipam", package, f"--set-string=image.tag={tag}")
+
+    assert (status, bool(status)) == (done.returncode, f"image.tag is {tag}," in done.stderr)
+
+
 def test_a_configuration_can_replace_earlier_ranges(tmp_path: Path) -> None:
     """The option that the error suggests clears earlier ranges, which `null` and `{}` do not."""
     earlier = tmp_path / "values.yaml"

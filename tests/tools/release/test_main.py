@@ -109,6 +109,13 @@ def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_pat
     assert image in {f"{IMAGE}:1.10@{DIGEST}", f"{IMAGE}@{DIGEST}"}
 
 
+def test_the_chart_accepts_its_own_tag(helm: str, tmp_path: Path) -> None:
+    """The tag with which a chart was packaged works, even if it looks like an older release."""
+    chart.package(helm, Image.parse(f"{IMAGE}:0.1.0"), tmp_path)
+
+    assert {f"{IMAGE}:0.1.0"} == images(run(helm, "template", "weaveipam", *tmp_path.iterdir()))
+
+
 @pytest.mark.parametrize("url", ["", DOWNLOADS])
 def test_the_chart_shows_no_placeholder(helm: str, url: str, tmp_path: Path) -> None:
     """`helm show` prints the release's image, and a command that needs no checkout."""

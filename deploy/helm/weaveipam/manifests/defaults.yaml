@@ -5,7 +5,7 @@ image:
   # The image without a tag. A packaged chart defaults to the image of its release, and the chart in a
   # checkout to an image that you load directly onto the nodes.
   repository: weaveipam
-  # Defaults to the chart's version.
+  # Defaults to the chart's version. An older minor release is rejected, because its flags differ.
   tag: ""
   # Pins the image to a digest, in the form sha256:...
   digest: ""

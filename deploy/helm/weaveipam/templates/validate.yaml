@@ -16,6 +16,24 @@
   {{- fail "image.tag was read as a number. Use --set-string image.tag=TAG, or quotes in a file of values" }}
 {{- end }}
 
+{{- /*
+Each minor release adds flags to the manifests. A tag that does not look like a release is the user's own, and
+the tag with which the chart was packaged is always right.
+*/}}
+{{- $tag := $values.image.tag }}
+{{- $version := .Chart.AppVersion }}
+{{- $release := `^v?0\.[1-9]\d?\.(0|[1-9]\d?)$` }}
+{{- $packaged := (.Files.Get "manifests/defaults.yaml" | fromYaml).image.tag }}
+{{- if and $values.enabled (ne $tag $packaged) (regexMatch $release $tag) (regexMatch $release $version) }}
+  {{- if lt (semver $tag).Minor (semver $version).Minor }}
+    {{- fail (print
+      "image.tag is " $tag ", but this chart uses flags and settings of " $version ", which older releases "
+      "reject at startup. Add --set image.tag=,image.digest= to upgrade. "
+      "To run " $tag ", use its own chart or helm rollback. "
+      "If the image is your build of " $version ", give it a tag such as " $tag "-custom") }}
+  {{- end }}
+{{- end }}
+
 {{- range $key := list "ranges" "ipv6Ranges" }}
   {{- range get $network $key }}
     {{- if not (contains "/" .) }}

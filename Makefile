@@ -185,9 +185,9 @@ lock: ## regenerate requirements/ from pyproject.toml; ARGS=--upgrade updates th
 	    --custom-compile-command "make lock" $(ARGS) "$$@" > /dev/null
 	}
 	uv pyproject.toml --group pyproject.toml:dev --output-file requirements/dev.lock
-	uv pyproject.toml --output-file requirements/runtime.lock
 	uv --group pyproject.toml:docs --output-file requirements/docs.lock
-	# These groups are installed on top of the others, so they must pin the same versions.
+	# These files share an environment with dev.lock, so they must pin the same versions.
+	uv pyproject.toml --constraint requirements/dev.lock --output-file requirements/runtime.lock
 	for group in build compiler grpc; do
 	  uv --group pyproject.toml:$$group --constraint requirements/dev.lock \
 	    --output-file requirements/$$group.lock

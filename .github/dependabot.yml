@@ -1,0 +1,13 @@
+# Updates the actions in the workflows. workflows/locks.yml updates the Python packages.
+version: 2
+updates:
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    # A compromised release is usually withdrawn within days.
+    cooldown:
+      default-days: 7
+    groups:
+      actions:
+        patterns: ["*"]

@@ -64,6 +64,15 @@ for group in $1; do echo $$ > "$group/cgroup.procs"; done
 shift
 exec "$@"
 """
+# With the cgroup v2 option nsdelegate, which systemd sets, a container runtime cannot move a process that is
+# outside its cgroup namespace. So a command joins the cgroup of the host's init before the namespaces.
+_ENTER = """
+group=$(sed -n 's/^0:://p' "/proc/$0/cgroup")
+for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified; do
+  if [ -e "$hierarchy/cgroup.controllers" ]; then echo $$ > "$hierarchy$group/cgroup.procs"; fi
+done
+exec nsenter --target="$0" --all "$@"
+"""
 
 
 class HostError(Exception):
@@ -159,7 +168,7 @@ class SystemdHost(Closable):
     def run(self, commands: str) -> str:
         """Runs shell commands as root in /root, and returns their output. Raises `HostError` if one fails."""
         result = subprocess.run(
-            ["nsenter", f"--target={self._records.pid(_INIT)}", "--all", "bash", "-euc", f"cd; {commands}"],
+            ["sh", "-ec", _ENTER, str(self._records.pid(_INIT)), "bash", "-euc", f"cd; {commands}"],
             check=False,
             stdin=subprocess.DEVNULL,
             capture_output=True,

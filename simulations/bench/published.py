@@ -50,10 +50,11 @@ plugins, Flannel, keepalived and MetalLB. The programs take turns on one machine
 than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
-It needs root, an idle machine and about an hour. `make bench ARGS="--only podnet"` measures one part.
+It needs root, an idle machine and about 90 minutes. `make bench ARGS="--only podnet"` measures one part.
 
-The parts are not always measured together, so each table states its commit and machine. Do not compare
-absolute times between tables from different machines.
+The parts are not always measured together, so compare absolute times only between tables from the same
+[machine](#machines). The published comparisons used Flannel v0.20.2, and OpenShift's fork of MetalLB from
+May 2026.
 """,
     headlines={
         "At one pod per second, setting up a pod's interface, address and routes takes {}."
@@ -363,17 +364,22 @@ It can also measure larger clusters, network partitions and false failure detect
 
 def benchmarks_page(runs: Sequence[BenchmarkRun]) -> str:
     """Returns the benchmarks page, which states the date, commit and machine of each table."""
-    origins = {table.title: _origin(run) for run in runs for table in run.tables}
-    return BENCHMARKS_PAGE.write((table for run in runs for table in run.tables), origins)
+    machines = [*dict.fromkeys(run.machine for run in runs)]
+    origins = {
+        table.title: _origin(run, machines.index(run.machine) + 1) for run in runs for table in run.tables
+    }
+    page = BENCHMARKS_PAGE.write((table for run in runs for table in run.tables), origins)
+    legend = "".join(f"{number}. {machine}\n" for number, machine in enumerate(machines, start=1))
+    return f"{page}\n## Machines\n\n{legend}"
 
 
-def _origin(run: BenchmarkRun) -> str:
+def _origin(run: BenchmarkRun, machine_number: int) -> str:
     display_names = {name: alias for alias, name in BENCHMARK_ALIASES.items()}
     options = f"--only {display_names.get(run.name, run.name)}"
     if run.share != 1:
         options += f" --share {run.share:g}"
-    commit = f" at commit {run.commit}" if run.commit else ""
-    return f"Measured on {run.date}{commit} with `{options}`. Machine: {run.machine}."
+    commit = f", commit {run.commit}" if run.commit else ""
+    return f"Machine {machine_number}, {run.date}{commit}, `{options}`."
 
 
 def scale_page(tables: Sequence[Table], commits: Collection[str]) -> str:

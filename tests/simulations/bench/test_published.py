@@ -41,8 +41,8 @@ def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> Non
     page = benchmarks_page([replace(taken, name="rushing", share=0.1, tables=[table])])
 
     assert page.endswith(
-        "|\n\nMeasured on 2026-01-02 at commit abcdef with `--only mass-start --share 0.1`."
-        " Machine: a machine.\n"
+        "|\n\nMachine 1, 2026-01-02, commit abcdef, `--only mass-start --share 0.1`.\n"
+        "\n## Machines\n\n1. a machine\n"
     )
 
 

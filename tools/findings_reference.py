@@ -1,5 +1,5 @@
 """
-Generates the tables in docs/reference/findings.md from the catalogue of findings.
+Generates the sections of docs/reference/findings.md from the catalogue of findings.
 
 `make generate` runs it. With `--check` it changes nothing, and fails if the page is out of date.
 """
@@ -34,19 +34,17 @@ SECTIONS: Mapping[Area, tuple[str, str]] = {
 
 
 def reference() -> Iterator[str]:
-    """Yields the headings, paragraphs and tables of the page."""
+    """Yields the blocks of the page. Each kind has a heading, so that the website's search finds it."""
     meanings = tomllib.loads(MEANINGS.read_text())
     if unmatched := sorted(meanings.keys() ^ KINDS.keys()):
         sys.exit(f"{MEANINGS} and finding_kinds.py must list the same kinds, but differ in {unmatched}")
     for area, (heading, introduction) in SECTIONS.items():
         yield f"## {heading}"
         yield f"The area is `{area}`. {introduction}"
-        rows = (
-            f"| `{name}` | {KINDS[name].severity} | {meaning} |"
-            for name, meaning in meanings.items()
-            if KINDS[name].area == area
-        )
-        yield "\n".join(("| Kind | Severity | Meaning |", "| --- | --- | --- |", *rows))
+        for name, meaning in meanings.items():
+            if KINDS[name].area == area:
+                yield f"### {name}"
+                yield f"**{KINDS[name].severity.capitalize()}.** {meaning}"
 
 
 if __name__ == "__main__":

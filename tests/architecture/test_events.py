@@ -47,7 +47,8 @@ def documented() -> set[str]:
     """All events of the reference."""
     lines = [line for page in PAGES for line in page.read_text().splitlines()]
     rows = [line.split("|")[1] for line in lines if line.startswith("| `")]
-    return {name for row in rows for name in re.findall(r"`([^`]+)`", row)}
+    headings = {line.removeprefix("### ") for line in lines if line.startswith("### ")}
+    return headings | {name for row in rows for name in re.findall(r"`([^`]+)`", row)}
 
 
 def test_every_event_is_documented() -> None:

@@ -11,6 +11,7 @@ import re
 import sys
 import textwrap
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import click
@@ -22,6 +23,8 @@ MARKER = "<!-- `make generate` writes the rest of this page from the commands' h
 
 Options = dict[str, str]
 """The description of each option, by its flags and metavar as `--help` prints them."""
+SHARED_OPTIONS_MIN = 5
+"""A command that has this many options in common with the previous command refers to their descriptions."""
 
 
 def subcommands(parent: click.Context) -> Iterator[click.Context]:
@@ -90,18 +93,38 @@ def format_options(options: Options) -> str:
     return format_table("Option", ((f"`{flags}`", description) for flags, description in options.items()))
 
 
-def command_section(context: click.Context, global_options: Options) -> Iterator[str]:
+def link_to(context: click.Context) -> str:
+    """Returns a Markdown link to the section of a command."""
+    path = context.command_path
+    return f"[`{path.removeprefix('weaveipam ')}`](#{path.replace(' ', '-')})"
+
+
+def merge_shared(options: Options, previous: click.Context) -> Options:
+    """Returns the options, with one row for all that the previous command has too, if there are many."""
+    described = options_of(previous)
+    shared = [flags for flags, text in options.items() if described.get(flags) == text]
+    if len(shared) < SHARED_OPTIONS_MIN:
+        return options
+    names = ", ".join(word.rstrip(",") for flags in shared for word in flags.split() if word.startswith("-"))
+    own = {flags: text for flags, text in options.items() if flags not in shared}
+    return own | {names: f"As for {link_to(previous)}."}
+
+
+def command_section(
+    context: click.Context, previous: click.Context, global_options: Options
+) -> Iterator[str]:
     """Yields the Markdown blocks for one command, without repeating the global options."""
-    usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)]).rstrip()
     yield f"### {context.command_path}"
-    yield f"```text\n{usage}\n```"
+    arguments = " ".join(context.command.collect_usage_pieces(context)).rstrip()
+    if arguments != "[OPTIONS]":
+        yield f"```text\n{context.command_path} {arguments}\n```"
     yield from description_paragraphs(context)
 
     options = options_of(context)
     if missing := [f"`{flags.split()[0]}`" for flags in global_options if flags not in options]:
-        yield f"These global options do not apply: {', '.join(missing)}."
+        yield f"Not supported: {', '.join(missing)}."
     if own := {flags: text for flags, text in options.items() if global_options.get(flags) != text}:
-        yield format_options(own)
+        yield format_options(merge_shared(own, previous))
 
     examples = (context.command.epilog or "").partition("Examples:\n")[2]
     if examples:
@@ -118,15 +141,14 @@ def reference() -> Iterator[str]:
     commands = [*subcommands(root)]
     index = []
     for context in commands:
-        name = context.command_path.removeprefix("weaveipam ")
-        index.append(
-            (f"[`{name}`](#{context.command_path.replace(' ', '-')})", description_paragraphs(context)[0])
-        )
+        if context.parent is root:
+            links = ", ".join(map(link_to, [context, *subcommands(context)]))
+            index.append((links, description_paragraphs(context)[0]))
     yield "## All commands"
     yield format_table("Command", index)
 
-    for context in commands:
-        yield from command_section(context, global_options)
+    for previous, context in pairwise([root, *commands]):
+        yield from command_section(context, previous, global_options)
 
 
 def regenerate(page: Path, marker: str, blocks: Iterable[str], *, check: bool) -> str | None:

@@ -31,8 +31,8 @@ def handwritten(page: Path) -> str:
     return page.read_text().partition(MARKER)[0]
 
 
-def test_only_one_page_speaks_of_earlier_releases() -> None:
-    """Among the pages for users, only upgrades.md mentions earlier releases."""
+def test_only_the_upgrade_notes_speak_of_earlier_releases() -> None:
+    """Among the pages for users, only upgrades.md and its archive mention earlier releases."""
     speaking = {
         page.name: found
         for page in pages_for_users()
@@ -42,4 +42,4 @@ def test_only_one_page_speaks_of_earlier_releases() -> None:
         )
     }
 
-    assert ["upgrades.md"] == [*speaking], speaking
+    assert ["upgrades-archive.md", "upgrades.md"] == [*speaking], speaking

@@ -162,9 +162,9 @@ release: $(if $(IMAGE),$(VENV)/compiler $(VENV)/installed) ## build a release in
 	ls -l dist
 
 # Sphinx reports a problem only when it reads the page, so every build starts from scratch.
-docs: $(DOCS)/installed ## build the manual as a website in build/docs/site, and check its links
+docs: $(DOCS)/installed ## build the manual as a website in build/docs/site, and check its links; IMAGE=NAME
 	@rm -rf $(DOCS)/site $(DOCS)/doctrees
-	$(DOCS)/venv/bin/sphinx-build --quiet --fail-on-warning --conf-dir tools/website \
+	IMAGE="$(IMAGE)" $(DOCS)/venv/bin/sphinx-build --quiet --fail-on-warning --conf-dir tools/website \
 	  --doctree-dir $(DOCS)/doctrees $(ARGS) . $(DOCS)/site
 	echo "Open file://$(CURDIR)/$(DOCS)/site/index.html"
 

@@ -15,12 +15,19 @@ from urllib.parse import urlsplit
 
 from docutils import nodes
 from sphinx.application import Sphinx
+from sphinx.errors import ConfigError
+from sphinx.search.en import SearchEnglish
 from sphinx.util import logging
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs" / "README.md"
 PACKAGES = ("cni", "ring", "simulations", "weaveipam")
 """The directories whose READMEs are listed under ARCHITECTURE.md."""
+IMAGE = os.environ.get("IMAGE", "")
+"""The repository of the published image, or nothing if readers must build their own."""
+PLACEHOLDER = re.compile(r"(--image |image\.repository=|IMAGE=)registry\.example\.org/weaveipam\b")
+"""The image in an install command. Examples of the reader's own registry do not match."""
+BUILD_STEPS = re.compile(r"^<!-- unpublished -->$.*?^<!-- /unpublished -->$", re.MULTILINE | re.DOTALL)
 
 project = html_title = "weaveipam"
 extensions = ["myst_parser"]
@@ -39,14 +46,23 @@ myst_heading_anchors = 6
 myst_all_links_external = True
 
 html_theme = "furo"
-html_static_path = ["website.css"]
+html_static_path = ["website.css", "website.js"]
 html_css_files = ["website.css"]
+html_js_files = [("website.js", {"defer": "defer"})]
 html_search_scorer = str(Path(__file__).with_name("search_scorer.js"))
 html_copy_source = False
 html_show_copyright = False
 html_use_index = False
 
 log = logging.getLogger(__name__)
+
+
+class SearchWithNumbers(SearchEnglish):  # type: ignore[misc]  # mypy runs without Sphinx
+    """Also indexes numbers, because operators search for ports and error codes."""
+
+    def word_filter(self, word: str) -> bool:
+        """Returns whether the word belongs in the index."""
+        return word not in self.stopwords
 
 
 def toctree(entries: list[str], option: str) -> str:
@@ -78,6 +94,20 @@ def add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
         readmes = [path for package in PACKAGES for path in (ROOT / package).rglob("README.md")]
         directories = sorted(path.parent.relative_to(ROOT) for path in readmes)
         source[0] += toctree([f"{directory} <{directory}/README>" for directory in directories], "")
+
+
+def use_published_image(_app: Sphinx, _name: str, source: list[str]) -> None:
+    """Puts the published image into the install commands, and omits the steps that build one."""
+    text = PLACEHOLDER.sub(lambda match: match[1] + IMAGE, BUILD_STEPS.sub("", source[0]))
+    heading = "### Build the image\n"
+    source[0] = text.replace(heading, f"{heading}\nSkip this step to use the published image, `{IMAGE}`.\n")
+
+
+def mark_warnings(_app: Sphinx, document: nodes.document) -> None:
+    """Lets the style sheet colour the block quotes that are warnings."""
+    for quote in document.findall(nodes.block_quote):
+        if quote.astext().startswith("Warning:"):
+            quote["classes"].append("warning")
 
 
 def use_github_anchors(_app: Sphinx, document: nodes.document) -> None:
@@ -131,7 +161,13 @@ def add_home_page(app: Sphinx, error: Exception | None) -> None:
 
 def setup(app: Sphinx) -> None:
     """Registers the functions above. Sphinx calls this function."""
+    if IMAGE:
+        if not re.fullmatch(r"[\w.-]+(:\d+)?(/[a-z0-9._-]+)+", IMAGE):
+            raise ConfigError(f"IMAGE={IMAGE} must be lowercase and have no tag, as in ghcr.io/owner/name")
+        app.connect("source-read", use_published_image)
+    app.add_search_language(SearchWithNumbers)
     app.connect("source-read", add_navigation)
+    app.connect("doctree-read", mark_warnings)
     # Sphinx collects the headings for the table of contents at the default priority of 500.
     app.connect("doctree-read", use_github_anchors, priority=400)
     app.connect("doctree-resolved", rewrite_links)

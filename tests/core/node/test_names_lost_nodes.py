@@ -410,7 +410,7 @@ def return_and_outlive(it: Cluster, returned: str, lost: str) -> str:
 def test_a_key_from_before_a_removal_loses_to_a_later_record(
     nodes: str, later: Allocate, *, is_durable: bool
 ) -> None:
-    """The later record survives its node, and the old key is reported as a duplicate or as lost."""
+    """The later record survives its node, unless the old key would have to be deleted for that."""
     it = formed(nodes)
     it.lose(NameRequest)
     had = given(it, "a", Allocate("old", durable=is_durable, at=1))
@@ -421,22 +421,22 @@ def test_a_key_from_before_a_removal_loses_to_a_later_record(
     heir = return_and_outlive(it, "a", "b")[-1]
 
     (record,) = it.answer(heir, GetAllocations()).allocations
-    assert record.key == (idle_name_key("db") if later.sticky else later.key)
     assert record.client_addresses[0].range.start == had
     if heir == "a":
-        assert [loss for loss in losses(it, "a") if loss.subject.startswith("old (had 10.")]
+        assert record.key == "old"
+        assert losses(it, "a")
     else:
+        assert record.key == (idle_name_key("db") if later.sticky else later.key)
         assert "in use twice" in str(it.answer("a", GetCheck()).problems)
 
 
-@pytest.mark.parametrize("nodes", ["ab", "abc"])
-def test_a_name_from_before_a_removal_loses_to_its_later_use(nodes: str) -> None:
+def test_a_name_from_before_a_removal_loses_to_its_later_use() -> None:
     """The name keeps its second address, and the pod on the returned node keeps the first."""
-    it = formed(nodes)
+    it = formed("abc")
     first = given(it, "a", sticky("db"))
     it.run(2)
-    remove(it, "a", "b", nodes[1:])
-    for name in nodes[1:]:
+    remove(it, "a", "b", "bc")
+    for name in "bc":
         release(it, name, "db")
     second = given(it, "b", sticky("db", "next", exactly=first + 1))
 

@@ -16,8 +16,7 @@ module in four steps:
 4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
 
 Conflicts can arise if the removed member is an earlier identity of this daemon, for example after the disk
-was restored from a snapshot. They also arise if this daemon was itself removed once, and has returned with a
-key whose address had been allocated again.
+was restored from a snapshot.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.newest_record import Newest, apply_newest, is_same, yield_to_record
+from weaveipam.core.state.newest_record import Newest, apply_newest, is_same
 from weaveipam.core.state.replicas import as_inherited, record_place
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
@@ -96,8 +95,7 @@ def keep_newest(
 
     A daemon that takes a new identity keeps the allocations on its disk. When its earlier identity is
     removed, it can inherit the electors' records of that identity, and such a record can have the same key or
-    address as an allocation on the disk. `apply_newest` decides between them. The records of other nodes
-    go to `yield_to_record`.
+    address as an allocation on the disk. `apply_newest` decides between them.
 
     Args:
         local: The state of this daemon, after the decision.
@@ -133,8 +131,6 @@ def keep_newest(
             steps += changes
             if newest is Newest.DISK:
                 continue  # the reconciliation of the gained addresses ends the record
-        else:
-            steps += yield_to_record(local, record, is_comparable, now)
         adopted[index] = record
     return adopted, steps
 

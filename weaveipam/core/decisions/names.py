@@ -250,20 +250,19 @@ def assign_contested(
     Returns the addresses, by heir, of the preserved allocations that conflict with a remaining member's key.
 
     Such a key dates from before that member's own removal, so it must not displace the record. Its pod may
-    still be running, though. So another member is preferred as the heir, and both keep reporting the
-    duplicate IP.
+    still be running, though. So another member becomes the heir, and both keep reporting the duplicate IP.
+    If there is none, the record is reported as lost, because the pod's addresses must not become free.
     """
-    if not (kept and foreign_uses):
+    contested = _overlapping(kept, merge_spans(chain(*foreign_uses.values()))) if foreign_uses else ()
+    if not contested:
         return {}
-    origins = {record.place: record.origin for record in records}
+    origins = {record.place: record.origin for record in records if record.origin}
     used = {user: {span.ring: span.ranges for span in spans} for user, spans in foreign_uses.items()}
     remaining = frozenset(members)
     spans_by_heir: dict[Peer, list[RingRanges]] = {}
-    for allocation in kept:
+    for allocation in contested:
         ranges = allocation.ranges
         users = [user for user in used if any(meeting(used[user].get(ring, ()), at) for ring, at in ranges)]
-        if not users:
-            continue
         runs = [(ring, run) for ring, part in ranges for run in rings.get(ring, EMPTY).within(part)]
         taken = [(ring, run) for ring, run in runs if run.owner not in remaining]
         origin = origins.get(record_place(allocation), "")
@@ -271,9 +270,24 @@ def assign_contested(
         if rightful != users:
             owners = (run.owner for _, run in reversed(runs) if run.owner in remaining)
             uninvolved = (member for member in members if member not in users)
-            heir = next(chain(owners, sorted(remaining.intersection(rightful)), uninvolved, members))
+            heir = next(chain(owners, sorted(remaining.intersection(rightful)), uninvolved), None)
+            if heir is None or (heir in users and heir not in rightful):
+                continue
             spans_by_heir.setdefault(heir, []).extend(RingRanges(ring, (part,)) for ring, part in ranges)
     return {heir: merge_spans(spans) for heir, spans in spans_by_heir.items()}
+
+
+def _overlapping(allocations: Sequence[Allocation], spans: Iterable[RingRanges]) -> list[Allocation]:
+    """Returns the allocations that have an address in `spans`, which has one entry for each ring."""
+    used: dict[tuple[str, Family], Sequence[Range]] = {span.ring: span.ranges for span in spans}
+    return [
+        allocation
+        for allocation in allocations
+        if any(
+            (ranges := used.get((allocation.network, address.family))) and meeting(ranges, address.range)
+            for address in allocation.addresses
+        )
+    ]
 
 
 def _may_have_original(

@@ -74,32 +74,6 @@ def apply_newest(
     return Newest.DISK if is_stale else Newest.NEITHER, []
 
 
-def yield_to_record(
-    local: LocalState, replica: Allocation, is_from_disk: Callable[[Allocation], bool], now: float
-) -> list[Step]:
-    """
-    Makes room for the inherited record of another node, and reports the local keys that lose their addresses.
-
-    These keys date from before this daemon's removal, after which the other node allocated the addresses
-    again. The timestamps reveal the exception: a released record that the other node had inherited from this
-    one. The arguments are those of `apply_newest`.
-    """
-    stale = {each.key: each for at in replica.ranges for each in local.allocations.within(*at)}.values()
-    is_later = all(is_from_disk(each) and each.since <= replica.since for each in stale)
-    if not (stale and is_later and all(local.has_received(*at) for at in replica.ranges)):
-        return []
-    client_ranges = replica.ranges[: len(replica.client_addresses)]
-    duplicates = {each.key for at in client_ranges for each in local.allocations.within(*at)}
-    steps: list[Step] = []
-    for each in stale:
-        if each.key in duplicates or each.is_idle or each.cluster_wide or each.shared:
-            steps += [*drop_outdated(local, [each], now, record_place(replica)), local.lost_names.lose(each)]
-        else:  # only the name conflicts, so the container keeps its addresses
-            steps.append(AllocationManager(local).remove_name(each))
-            local.start_cooldown(*each.name_place, now, include_untracked=True)
-    return steps
-
-
 def _state_order(allocation: Allocation) -> tuple[tuple[int, ...], float]:
     """
     Returns a sort key for two states of one allocation.

@@ -77,7 +77,7 @@ class Versions:
         """
         self.heard(header)
         lowest, highest = self._wire.previous.version, self._wire.current.version
-        # The sender supports `max_version` and `speaks - 1`, so the two ranges may not overlap.
+        # The sender supports `max_version` and `max_version - 1`, so the two ranges may not overlap.
         is_incompatible = (
             highest < header.max_version - 1 or header.max_version < lowest or self.is_refused(header)
         )

@@ -15,6 +15,7 @@ from weaveipam.core.protocol.reports import Level, Report
 
 HARMLESS = frozenset(
     {
+        "flows-not-reset",
         "daemon-away",
         "routes-waiting",
         "paths-not-monitored",

@@ -132,8 +132,8 @@ def add_and_lose_a_node(user: User, taken: set[str]) -> None:
     user.run(f"kubectl delete node {node.name}; kubectl label node node-1 node-2 {EXCLUDED}-")
     user.run(f"kubectl delete --force pod/{node.name}; kubectl -n kube-system delete --force {daemon}")
     wait_for_service(user)
+    until(lambda: node.name not in {run["owner"] for run in observe.ask(user.nodes[0], "/v1/ring")})
     user.repeat(f"{WEAVEIPAM} check --all")
-    assert node.name not in {run["owner"] for run in observe.ask(user.nodes[0], "/v1/ring")}
 
 
 def test_the_other_pod_network_is_untouched(user: User) -> None:

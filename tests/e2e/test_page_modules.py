@@ -208,7 +208,7 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
     ),
     (
         checked(report("a", routes={"vni": "87"}), report("b", routes={"vni": "1"}), report("c")),
-        ["bad The members differ in routes.vni: 87 on a; 1 on b."],
+        ["warn The members differ in routes.vni: 87 on a; 1 on b."],
     ),
     (
         checked(*(report(n, problems=[{"kind": "packets-lost", "detail": n}]) for n in "abcde")),

@@ -19,6 +19,10 @@ from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatche
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.remote import (
     AskMembers,
+    ClaimResults,
+    Claims,
+    ClaimsDone,
+    ClaimsRequested,
     GetReport,
     MemberRequest,
     MemberResponses,
@@ -101,6 +105,24 @@ def test_a_member_without_an_answer_is_named(three: Cluster) -> None:
     assert (silent.peer.name, silent.state) == ("c", MemberState.DEAD)
     assert silent.since_s > 10
     assert three.now == pytest.approx(began, abs=0.1)
+
+
+def test_claims_wait_for_a_member_that_seems_dead_for_a_while(three: Cluster) -> None:
+    """A restore survives a false verdict on a busy member. A probe without claims does not wait."""
+    three.crash("c")
+    number = three.submit("a", AskMembers(Claims((b"{}",)), ("c",), 120))
+    three.run(30, stop=lambda: three.states("a")["c"] is MemberState.DEAD)
+    assert ask(three, "a", Claims(()), "c", wait_s=120).silent
+
+    three.start("c")
+    three.run(15)
+    (requested,) = (each for _, each in three.notifications if isinstance(each, ClaimsRequested))
+    three.answer("c", ClaimsDone(requested, ClaimResults((None,))))
+    three.run(1)
+
+    answers = three.responses[number]
+    assert isinstance(answers, MemberResponses)
+    assert [each.response for each in answers.responses] == [ClaimResults((None,))]
 
 
 def test_an_earlier_identity_is_named(three: Cluster) -> None:

@@ -97,6 +97,15 @@ class _Inquiry:
     owners: set[Peer] = field(default_factory=set)
     """The owners of the names at the last check."""
 
+    @property
+    def awaits_unreachable(self) -> bool:
+        """
+        Whether to keep waiting for members that seem dead.
+
+        Claims can keep a slow member so busy that it is briefly declared dead, which must not end a restore.
+        """
+        return self.awaits_decision or (isinstance(self.request, Claims) and bool(self.request.bodies))
+
 
 class RemoteRequests:
     """
@@ -379,10 +388,9 @@ class RemoteRequests:
         return self._send(inquiry, others, now) if others else []
 
     def _finish(self, inquiry: _Inquiry, now: float) -> list[Step]:
-        """Responds to the client at its deadline, or once no reachable member or decision is awaited."""
-        awaits_reassignment = inquiry.awaits_decision and bool(inquiry.awaiting_reply)
-        if now < inquiry.deadline and (
-            awaits_reassignment or any(map(self._is_present, inquiry.awaiting_reply.values()))
+        """Responds to the client at its deadline, or once no member is worth waiting for."""
+        if now < inquiry.deadline and any(
+            inquiry.awaits_unreachable or self._is_present(peer) for peer in inquiry.awaiting_reply.values()
         ):
             return []
         if self._inquiries.pop(inquiry.request_id, None) is None:

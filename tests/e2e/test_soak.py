@@ -1,5 +1,5 @@
 """
-Real daemons and a real controller do not grow while their clients come and go with ever new names.
+Real daemons and a real controller do not grow under a churn of clients whose names never repeat.
 
 `SOAK_MINUTES` sets the duration, which is 30 minutes by default. Run pytest with `-n0 -s` to see the samples.
 """
@@ -60,7 +60,7 @@ def controller_pid(api_server: ApiServer, cluster: Cluster, tmp_path: Path) -> I
 
 
 def churn_clients(cluster: Cluster, prefix: str) -> None:
-    """Pods, sticky names and cluster-wide keys come and go on every daemon."""
+    """Allocates and releases pods, sticky names and cluster-wide keys on every daemon."""
     for node, daemon in cluster.daemons.items():
         names = [f"{prefix}-{node}-{number}" for number in range(CLIENTS)]
         for name in names:
@@ -74,7 +74,7 @@ def churn_clients(cluster: Cluster, prefix: str) -> None:
 
 
 def churn_objects(kubectl: Kubectl, prefix: str) -> None:
-    """Services come and go, and so does a pool with its claims."""
+    """Creates and deletes Services, and a pool with its claims."""
 
     def item(version: str, kind: str, suffix: object, **spec: object) -> dict[str, Any]:
         about = {"name": f"{prefix}-{suffix}", "namespace": "default"}

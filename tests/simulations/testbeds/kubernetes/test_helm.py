@@ -28,6 +28,7 @@ from support.kubernetes_page import (
 )
 from support.management import until
 from support.releases import PREVIOUS, check_out
+from weaveipam import __version__
 
 pytestmark = [
     needs_helm,
@@ -40,8 +41,6 @@ pytestmark = [
 
 ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=10m"
 DAEMONSET = "kubectl -n kube-system get daemonset weaveipam"
-NEW_FLAG = "--layer2"
-"""A flag of `import metallb` that 0.6.0 lacks. It tells the images apart even with equal versions."""
 OBJECTS = """
 apiVersion: weaveipam.io/v1
 kind: WeavePool
@@ -253,8 +252,8 @@ def count_upgraded(user: User) -> int:
     """The number of daemons that run these sources. Fails unless every node has a running daemon."""
     pods = user.run("kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name").split()
     assert len(user.nodes) == len(pods)
-    command = "-c weaveipam -- weaveipam import metallb --help"
-    return sum(NEW_FLAG in user.run(f"kubectl -n kube-system exec {pod} {command}") for pod in pods)
+    command = "-c weaveipam -- weaveipam --version"
+    return sum(__version__ in user.run(f"kubectl -n kube-system exec {pod} {command}") for pod in pods)
 
 
 def set_update_strategy(user: User, strategy: str) -> None:

@@ -48,5 +48,20 @@ RELEASES: dict[Release, Wire] = {
     "newer": Strict(Schema(WIRE_VERSION + 1, since=_SINCE)),
 }
 """The wire format of each simulated release."""
-PREVIOUS = Strict(Schema(WIRE_VERSION - 1))
+
+_NOT_IN_VERSION_3 = """
+    Accept.lists_names Accept.offer Candidacy CandidacyQuery ClusterConfig.absent Command.absent
+    ConfigShare.history ConfigSummary GetReport.page Listing MemberReport.last_pool NamePage NamePageQuery
+    NameRecord.number NameRecord.origin NameReply.agrees NameReply.is_full NameReply.keeps_durable
+    NameReply.lost NameReply.page NameRequest.query Prepare.fetches Prepare.follows Promise.candidacy
+    Promise.ended Promise.fetches Promise.listed Promise.offer
+"""
+"""COMPAT(0.6.0, running): that release writes wire version 3 until it has heard from a peer."""
+PREVIOUS_SCHEMA = Schema(
+    WIRE_VERSION - 1,
+    since={**SCHEMA.since, **dict.fromkeys(_NOT_IN_VERSION_3.split(), 4)},
+    needed=SCHEMA.needed | {"Accept.offer", "Promise.offer"},
+)
+"""The messages of the actual previous release."""
+PREVIOUS = Strict(PREVIOUS_SCHEMA)
 """The wire format of the actual previous release."""

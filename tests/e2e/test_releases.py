@@ -187,6 +187,33 @@ def test_a_cluster_is_shared_with_the_previous_release(
     assert not any(host.events("wire-version") for host in hosts)
 
 
+@pytest.mark.nightly
+@pytest.mark.parametrize("is_encrypted", [True, False])
+@pytest.mark.parametrize("guest_is_old", [True, False])
+def test_a_daemon_joins_and_restarts_among_the_other_release(
+    make_hosts: MakeHosts, previous: Path, *, guest_is_old: bool, is_encrypted: bool
+) -> None:
+    """A daemon joins members of the other release, restarts, and switches to their release and back."""
+    a, b, guest = hosts = make_hosts("ab")
+    if not is_encrypted:
+        for host in hosts:
+            host.plan = replace(host.plan, keyring=None)
+    own, other = (previous, None) if guest_is_old else (None, previous)
+    run({a: other, b: other})
+    had: dict[str, str] = {}
+
+    for number, sources in enumerate((own, own, other, own)):
+        run({guest: sources})
+        had[f"vm-{number}"] = guest.allocate(f"vm-{number}", durable=True)
+        create_pool(guest, number, hosts)
+        a.wait_for_replicas(set(had))
+
+    assert guest.held() == had
+    assert not any(
+        host.events(name) for host in hosts for name in ("wire-version", "bad-packet", "next-life")
+    )
+
+
 def test_layer2_waits_for_the_upgrade_and_is_local_after_a_rollback(
     make_hosts: MakeHosts, previous: Path
 ) -> None:

@@ -6,13 +6,14 @@ from dataclasses import replace
 
 import pytest
 
+from simulations.simulator.releases import PREVIOUS_SCHEMA
 from support.cluster import Cluster, MakeCluster, pool
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.codec import WIRE, Schema, Wire
+from weaveipam.core.protocol.codec import WIRE, Wire
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 
-OLDER = Wire(Schema(4))
+OLDER = Wire(PREVIOUS_SCHEMA)
 LOCAL, LAYER2 = (
     parse_pool({"name": "lan", "ranges": "192.0.2.0/28", "services": mode}) for mode in ("local", "layer2")
 )

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from simulations.simulator.releases import PREVIOUS_SCHEMA
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.core.gossip.versions import REPORT_INTERVAL_S
 from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
@@ -16,7 +17,7 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
 WIRES = {version: Wire(Schema(version, since=SINCE)) for version in (1, 2, 3)}
-PRODUCT = {version: Wire(Schema(version)) for version in (3, 4, WIRE_VERSION)}
+PRODUCT = {version: Wire(replace(PREVIOUS_SCHEMA, version=version)) for version in (3, 4, WIRE_VERSION)}
 """The wire formats of 0.2.0, of 0.6.0 and of this release."""
 
 

@@ -49,20 +49,10 @@ class Versions:
         """Returns whether a packet from this endpoint has revealed its version."""
         return target in self._codecs
 
-    def is_refused(self, header: Header) -> bool:
-        """
-        Returns whether the sender of a readable packet runs 0.2.0, and must therefore be rejected.
-
-        This checks the highest version that the sender supports. The version of the packet itself proves
-        nothing, because 0.6.0 also writes the wire version of 0.2.0 until it knows the receiver.
-        """
-        return header.max_version == VERSION_OF_0_2 < self._wire.current.version
-
     def heard(self, header: Header) -> None:
         """Records the version of a packet's sender."""
         wire = self._wire
-        # A rejected daemon is sent a version that it cannot read, so that it ignores our packets too.
-        is_older = header.max_version < wire.current.version and not self.is_refused(header)
+        is_older = header.max_version < wire.current.version
         self._codecs[header.endpoint] = wire.previous if is_older else wire.current
         if len(self._codecs) > KNOWN_MAX:
             del self._codecs[next(iter(self._codecs))]
@@ -78,9 +68,7 @@ class Versions:
         self.heard(header)
         lowest, highest = self._wire.previous.version, self._wire.current.version
         # The sender supports `max_version` and `max_version - 1`, so the two ranges may not overlap.
-        is_incompatible = (
-            highest < header.max_version - 1 or header.max_version < lowest or self.is_refused(header)
-        )
+        is_incompatible = highest < header.max_version - 1 or header.max_version < lowest
         if not (self._may_report if is_incompatible else self._may_reply)(header.sender.name, now):
             return False, []
         fields = self._fields(header)
@@ -89,7 +77,7 @@ class Versions:
         detail = "upgrade all daemons to each release in between first"
         if header.max_version < min(highest, VERSION_OF_0_2):
             detail = _upgrade_advice(header, "0.1.0", "0.2.0")
-        elif self.is_refused(header):
+        elif header.max_version == VERSION_OF_0_2:
             detail = _upgrade_advice(header, "0.2.0", "0.3.0")
         return header.max_version < lowest, [Report.error("wire-version", **fields, detail=detail)]
 

@@ -17,8 +17,8 @@ The *question* to the electors reuses two existing messages, so that every relea
 - A `PresenceQuery` with the question's number. The elector echoes that number in the same packet, which
   identifies the question that the packet responds to.
 
-Since wire version 4, the reply also contains a `ConfigSummary`, which reveals a proposal that the elector has
-accepted but does not know to be decided.
+The reply also contains a `ConfigSummary`, which reveals a proposal that the elector has accepted but does not
+know to be decided.
 """
 
 from __future__ import annotations

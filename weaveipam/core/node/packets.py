@@ -92,8 +92,6 @@ class Packets:
         """
         content, key = self._security.open(packet)
         header, messages = self._wire.decode_content(content)
-        if self._versions.is_refused(header):
-            raise codec.VersionError(f"the release of {header.sender.name} is too old", header)
         if header.sender != self._me:
             self._versions.heard(header)
         return header, messages, key

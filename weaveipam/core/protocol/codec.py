@@ -80,10 +80,11 @@ version and the previous one can be read, apart from `_ALSO_READ`.
 """
 _ALSO_READ = {5: (3,)}
 """
-The older versions that a wire version reads but never writes.
+The older versions that a wire version never writes, but reads if the sender also supports a common version.
 
 COMPAT(0.6.0, running): that release writes version 3 until it has heard from a peer. If those packets were
-dropped, its first probe of each member would fail after every restart.
+dropped, its first probe of each member would fail after every restart. The fields that version 3 lacks must
+therefore keep their defaults.
 """
 
 CHECKSUM_BYTES = 4
@@ -419,7 +420,7 @@ class Wire:
         self.previous = PacketCodec(schema, schema.version - 1) if schema.version > 1 else self.current
         """The previous version (if there is one), for all other peers."""
         self._versions = sorted({self.previous.version, self.current.version})
-        self._readable = {*self._versions, *_ALSO_READ.get(schema.version, ())}
+        self._also_read = _ALSO_READ.get(schema.version, ())
 
     def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
         """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
@@ -440,11 +441,13 @@ class Wire:
             raise PeerError(f"packet of {len(content)} bytes")
         try:
             entries = _split_entries(content[1:])
-            if content[0] in self._readable:
+            if content[0] in self._versions:
                 # Decode both versions with the current dialect. The checksum does not cover the version byte,
                 # so a flipped bit there must not cause fields to be dropped.
                 return self.current.decode_entries(entries)
             header = self.current.decode_header(entries[0])
+            if content[0] in self._also_read and header.max_version in self._versions:
+                return self.current.decode_entries(entries)
         except (ValueError, msgpack.UnpackException) as error:
             raise PeerError(f"malformed packet: {error}") from error
         supported = " and ".join(map(str, self._versions))

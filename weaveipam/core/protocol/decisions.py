@@ -31,7 +31,7 @@ from typing import Annotated, NamedTuple
 from ring.address import Range, subtract, union
 from ring.merge import merge
 from ring.ring import EMPTY, Peer, Ring, Run, Token
-from weaveipam.core.protocol.field_flags import Flag, Since
+from weaveipam.core.protocol.field_flags import Flag
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     Allocation,
@@ -108,13 +108,13 @@ class NameRecord:
     """The token of `address` when its owner sent the record. A later use has a higher token."""
     kept: Allocation | None = None
     """The allocation that survives the owner's removal: a durable one, or a sticky name's addresses."""
-    number: Annotated[int, Since(4)] = 0
+    number: int = 0
     """
     The number of the next decision at the time when an elector stored the record.
 
     It is 0 if no elector has stored it yet. COMPAT(0.2.0, stored): it is also 0 in that release's records.
     """
-    origin: Annotated[str, Since(4)] = ""
+    origin: str = ""
     """
     For an allocation without a name, the node at which clients request its key.
 
@@ -193,7 +193,7 @@ class Command:
     """How many decision numbers to skip before this decision. See `SURVIVORS_SKIP`."""
     kept: Annotated[tuple[Allocation, ...], Flag.BULKY] = ()
     """The sticky names and durable allocations of the removed members, which the new owners adopt."""
-    absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
+    absent: tuple[Absence, ...] | None = None
     """The new value of `ClusterConfig.absent`."""
 
 
@@ -235,7 +235,7 @@ class ClusterConfig:
     """The statements of past decisions that a member may have missed while it was down, grouped by ring."""
     kept: Annotated[tuple[Allocation, ...], Flag.BULKY] = ()
     """The `Command.kept` of the decisions in `statements`. `still_kept` omits the stale entries."""
-    absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
+    absent: tuple[Absence, ...] | None = None
     """The members that are marked as absent, sorted. None while a member may still run 0.3.0."""
 
     @property

@@ -39,7 +39,6 @@ class _Source:
     request: int
     """The random number that identifies the request for the next page."""
     pages: list[NameList] = field(default_factory=list)
-    has_replied: bool = False
 
 
 class RecordFetch:
@@ -99,14 +98,11 @@ class RecordFetch:
         source, page = self._sources.get(member), reply.page
         if source is None or reply.done != (source.request,):
             return None
-        is_first_reply, source.has_replied = not source.has_replied, True
         if reply.agrees:
             del self._sources[member]
             return ()
-        if page is None:
-            # Until it has heard from a member, this daemon writes a wire version that omits the query.
-            source.request = self._rng.getrandbits(63)
-            return () if is_first_reply else None
+        if page is None:  # COMPAT(0.4.0, running): that release ignores the query
+            return None
         # `listed` changes when a decision replaces all of the member's records. The earlier pages are then
         # outdated, so start over.
         if source.pages and source.pages[0].list_number != page.listed:

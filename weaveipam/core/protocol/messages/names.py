@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Annotated, TypeAlias
+from typing import TypeAlias
 
 from weaveipam.core.protocol.decisions import NameRecord, RecordPage, RingRanges
-from weaveipam.core.protocol.field_flags import Since
 from weaveipam.core.protocol.values import Allocation
 
 
@@ -67,7 +66,7 @@ class NameRequest:
     number: int
     """The number of the last decision that the sender knows."""
     entries: tuple[NameEntry, ...]
-    query: Annotated[RecordQuery | None, Since(4)] = None
+    query: RecordQuery | None = None
     """A request for records."""
 
 
@@ -79,15 +78,15 @@ class NameReply:
     """The IDs of the entries that were processed."""
     in_use: tuple[int, ...] = ()
     """The IDs of the `LOOKUP` entries whose name has a record."""
-    lost: Annotated[tuple[Allocation, ...], Since(4)] = ()
+    lost: tuple[Allocation, ...] = ()
     """For names that come back into use, the earlier allocations whose addresses they have lost."""
-    is_full: Annotated[bool, Since(4)] = False
+    is_full: bool = False
     """Whether the sender now stores more names than a cluster is allowed to have."""
-    keeps_durable: Annotated[bool, Since(4)] = False
+    keeps_durable: bool = False
     """Whether the sender keeps the records of unnamed allocations. COMPAT(0.3.0, running): it does not."""
-    page: Annotated[RecordPage | None, Since(4)] = None
+    page: RecordPage | None = None
     """The result of the request's `query`."""
-    agrees: Annotated[bool, Since(4)] = False
+    agrees: bool = False
     """Whether the sender's records match the digest in the `query`."""
 
 

@@ -21,12 +21,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Annotated, ClassVar, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, Command, NameRecord, RingRanges, Vote
-from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.values import RingId, RingRuns, inside
 
 
@@ -49,11 +48,7 @@ class AdmissionRequest:
     It may have been an elector, and some members may not know yet that it has left.
     """
     knows_absences: bool = False
-    """
-    Whether the new daemon's configuration has `absent`. If not, a decision must first clear all absences.
-
-    This field has no `Since`, because the first packet to an elector is written in the previous wire version.
-    """
+    """Whether the new daemon's configuration has `absent`. If not, a decision first clears all absences."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +65,6 @@ class AdmissionVote:
 class Candidacy:
     """Describes how suitable the sender is as an elector."""
 
-    SINCE: ClassVar[int] = 4
-
     zone: str = ""
     """The sender's zone, or empty if it is unknown. The members in a zone may fail together."""
     control_plane: bool = False
@@ -87,8 +80,6 @@ class Candidacy:
 @dataclass(frozen=True, slots=True)
 class CandidacyQuery:
     """Requests the receiver's `Candidacy`."""
-
-    SINCE: ClassVar[int] = 4
 
     leaves: bool = False
     """
@@ -128,13 +119,13 @@ class Prepare:
     """The addresses that are being removed from the pools. No member allocates them until the decision."""
     names: bool = False
     """Whether to list the names in use, and to neither store nor use new names until the decision is made."""
-    follows: Annotated[int, Since(4)] = 0
+    follows: int = 0
     """
     The digest of the proposer's configuration, or 0 if it is not given.
 
     A member whose configuration has a different digest does not promise.
     """
-    fetches: Annotated[bool, Since(4)] = False
+    fetches: bool = False
     """Unused. Fields are encoded by position, so it must stay."""
 
 
@@ -182,15 +173,15 @@ class Promise:
     """The fenced members that the sender has just heard from, whose addresses must not be reclaimed yet."""
     names: tuple[NameRecord, ...] = ()
     """If `Prepare.names` is set, the names that the sender uses, and those that it stores as an elector."""
-    ended: Annotated[tuple[NameRecord, ...], Since(4)] = ()
+    ended: tuple[NameRecord, ...] = ()
     """The tombstones that the sender has stored since it last received a complete list of names."""
-    listed: Annotated[int, Since(4)] = 0
+    listed: int = 0
     """The number of the decision that delivered that complete list, or 0 if there is none."""
-    candidacy: Annotated[Candidacy | None, Since(4)] = None
+    candidacy: Candidacy | None = None
     """The sender's suitability as an elector."""
-    fetches: Annotated[bool, Since(4)] = False
+    fetches: bool = False
     """Unused. Fields are encoded by position, so it must stay."""
-    offer: Annotated[int, Since(4), Flag.NEEDED] = 0
+    offer: int = 0
     """If it is not 0, `names` and `ended` must be fetched in pages, using this ID in `NamePageQuery`."""
 
 
@@ -244,17 +235,15 @@ class Accept:
     """All members that any elector has admitted, sorted. It is sent only to electors."""
     names: tuple[NameRecord, ...] = ()
     """All names in use, if the ballot has collected them. They are sent only to the next electors."""
-    lists_names: Annotated[bool, Since(4)] = False
+    lists_names: bool = False
     """Whether `names` replaces the receiver's records, instead of adding to them."""
-    offer: Annotated[int, Since(4), Flag.NEEDED] = 0
+    offer: int = 0
     """If it is not 0, `names` must be fetched in pages, using this ID in `NamePageQuery`."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamePageQuery:
     """Requests one page of the names that a `Promise` or an `Accept` has offered."""
-
-    SINCE: ClassVar[int] = 4
 
     offer: int
     index: int
@@ -264,8 +253,6 @@ class NamePageQuery:
 @dataclass(frozen=True, slots=True)
 class NamePage:
     """The response to a `NamePageQuery`."""
-
-    SINCE: ClassVar[int] = 4
 
     offer: int
     index: int
@@ -277,8 +264,6 @@ class NamePage:
 @dataclass(frozen=True, slots=True)
 class Listing:
     """Reports that a ballot is still transferring pages of names, so the receiver starts no other ballot."""
-
-    SINCE: ClassVar[int] = 4
 
     number: int
     ballot: Ballot
@@ -313,15 +298,13 @@ class ConfigShare:
     """Delivers the cluster configuration to a daemon that has missed decisions."""
 
     config: ClusterConfig
-    history: Annotated[tuple[DecisionDigest, ...], Since(4)] = ()
+    history: tuple[DecisionDigest, ...] = ()
     """The digests of this configuration and its most recent predecessors, as far as the sender knows them."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigSummary:
     """Identifies the sender's configuration. It accompanies some acks, and a member's `PresenceReply`."""
-
-    SINCE: ClassVar[int] = 4
 
     number: int
     digest: int

@@ -15,7 +15,7 @@ from ring.address import Family, Range
 from ring.limits import Between, Count
 from ring.ring import Peer
 from weaveipam.core.protocol.decisions import RecordPage
-from weaveipam.core.protocol.field_flags import Sentence, Since
+from weaveipam.core.protocol.field_flags import Sentence
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
 from weaveipam.core.protocol.requests.history import GetHistory, History
@@ -35,7 +35,7 @@ class GetReport:
     """Whether to also count the pools in which the member owns nothing."""
     inspection: Inspection | None = None
     """Also requests a network inspection. Repeat the request while the response has `inspecting` set."""
-    page: Annotated[PoolPage | None, Since(4)] = None
+    page: PoolPage | None = None
     """The page of pools to count and check. Problems that concern no pool are on the first page."""
 
 
@@ -81,7 +81,7 @@ class MemberReport:
     """The state of the member's network, or None if no inspection was requested."""
     inspecting: bool = False
     """Whether the inspection is still in progress. If so, the findings are those from before it started."""
-    last_pool: Annotated[str, Since(4)] = ""
+    last_pool: str = ""
     """The name of the last pool on this page, if more pages may follow."""
 
 

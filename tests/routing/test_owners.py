@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterator
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -71,22 +70,11 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
     assert json.loads(out.getvalue().splitlines()[-1])["event"] == "daemon-away"
 
 
-class ClientOfOlderDaemon(RoutesClient):
-    """A client whose requests for changes go to a route that the daemon lacks, as with 0.5.0."""
-
-    def route_changes(self, *_: object) -> Any:
-        """Raises the error for an unknown route."""
-        return self._transport.ask("GET", "/v1/routes/unknown")
-
-
-@pytest.mark.parametrize("client", [RoutesClient, ClientOfOlderDaemon])
-def test_all_pools_include_new_ones(
-    daemon: tuple[str, Callable[[], None]], client: type[RoutesClient]
-) -> None:
+def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> None:
     """A pool that is created later is in the next response, if it has a gateway for pods."""
     socket, _ = daemon
     answers = OwnersWatch(
-        client(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
+        RoutesClient(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
     )
     answers.start()
     wait(lambda: answers.view is not None and answers.view.ready)

@@ -15,7 +15,6 @@ from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.documents import Document
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.errors import InvalidRequestError
 from weaveipam.client.operations import Call
 from weaveipam.client.results import Allocation, SilentMember, allocation_of, silent_member_of
 
@@ -161,11 +160,8 @@ class InternalClient(AsyncClient):
         They describe the Kubernetes objects that the controller cannot serve. `objects` is the number of
         those objects, and `subjects` has the subjects of the first findings.
         """
-        body = {"problems": [*details], "objects": objects}
-        try:
-            await self._call("PUT", "controller", "problems", body={**body, "subjects": [*subjects]})
-        except InvalidRequestError:  # COMPAT(0.5.0, running): the daemon rejects `subjects`
-            await self._call("PUT", "controller", "problems", body=body)
+        body = {"problems": [*details], "objects": objects, "subjects": [*subjects]}
+        await self._call("PUT", "controller", "problems", body=body)
 
     # Any request
 

@@ -34,18 +34,12 @@ class RoutesClient(Client):
         """Returns the daemon's effective configuration."""
         return cast("responses.Configuration", self._transport.ask("GET", target_of("config")))
 
-    def routes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingView:
-        """
-        Returns the routing view of the given pools, or of all pools if `pools` is None.
-
-        If `after` is the version of an earlier response, the daemon first waits up to `wait_s` seconds for
-        the view to change.
-        """
-        target = target_of("routes", pools=pools, after=after, wait_s=wait_s if after else None)
-        return cast("responses.RoutingView", self._transport.ask("GET", target, waits_s=wait_s))
-
     def route_changes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingChanges:
-        """Returns how the routing view has changed since the response whose `last` was `after`."""
+        """
+        Returns how the routing view has changed since the response whose `last` was `after`.
+
+        The daemon waits up to `wait_s` seconds for a change. If `pools` is None, the view has all pools.
+        """
         target = target_of("routes", "changes", pools=pools, after=after, wait_s=wait_s if after else None)
         return cast("responses.RoutingChanges", self._transport.ask("GET", target, waits_s=wait_s))
 
@@ -53,8 +47,9 @@ class RoutesClient(Client):
         self, after: str | None, wait_s: float, since: str | None = None
     ) -> responses.Announcements:
         """
-        Returns which node announces each Service address. `after` and `wait_s` work as in `routes`.
+        Returns which node announces each Service address.
 
+        If `after` is the current version, the daemon first waits up to `wait_s` seconds for a change.
         If `since` is the version of an earlier response, the daemon may return only the changes since then.
         """
         target = target_of("announcements", after=after, since=since, wait_s=wait_s)

@@ -20,7 +20,7 @@ from types import MappingProxyType
 from typing import Any
 
 from ring.address import Family, Range, blocks
-from weaveipam.client.errors import DaemonError, NotFoundError
+from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, MemberRange, Prefix, RoutedPool, View
@@ -148,11 +148,7 @@ class OwnersWatch:
             self.gossip_ports = gossip_ports(self._client.config())
         if latest is None or time.monotonic() >= self._refresh_at:
             self._position = None
-        try:
-            changes = self._client.route_changes(self._pools, self._position, WAIT_S)
-        except NotFoundError:  # COMPAT(0.5.0, running): the daemon lacks this route
-            after = None if latest is None else latest.version
-            return self._read(self._client.routes(self._pools, after, WAIT_S)), None
+        changes = self._client.route_changes(self._pools, self._position, WAIT_S)
         with _parsing():
             self._position = changes["last"]
             document = changes["view"]

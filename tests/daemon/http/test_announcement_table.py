@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from weaveipam.daemon.http.announcement_table import VERSIONS_MAX, AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.election import NodeChoice
@@ -58,19 +57,13 @@ def test_a_client_follows_through_unknown_addresses() -> None:
     assert [1, 0, 1] == counts
 
 
-def test_a_client_of_an_earlier_daemon() -> None:
-    """A client does not send `since` to a daemon of 0.5.0, and finds the changes in complete responses."""
+def test_a_client_finds_the_changes_in_a_complete_response() -> None:
+    """A client that gets all addresses, as after the daemon's restart, reports only those that differ."""
     table, client = AnnouncementTable(KNOWN), Choices()
-
-    def response() -> Any:
-        return {
-            key: value for key, value in json.loads(table.encode()).items() if key not in {"since", "removed"}
-        }
-
     for number in (1, 2, 3):
         put(table, number)
-    client.update(response())
+    client.update(json.loads(table.encode()))
     put(table, 2, "moved")
     table.update(KNOWN, {"10.0.0.3": None})
 
-    assert ({"10.0.0.2", "10.0.0.3"}, None) == (set(map(str, client.update(response()))), client.since)
+    assert {"10.0.0.2", "10.0.0.3"} == set(map(str, client.update(json.loads(table.encode()))))

@@ -76,8 +76,8 @@ REQUEST_RECORD = "weaveipam.io/AssignedFor"
 """
 The condition whose message is the same digest, because other controllers may remove the annotation.
 
-Its reason is `Service.static_request`. COMPAT(0.5.0, running): that digest is not part of the message,
-because a controller of that release would take any other message for a new request, and move the Service.
+Its reason is `Service.static_request`. COMPAT(0.6.0, stored): that digest is not part of the message,
+because a message that differs from the stored one counts as a new request, and would move the Service.
 """
 _OLD_REQUEST_REASON = "Assigned"
 """COMPAT(0.5.0, stored): the reason that this release writes into `REQUEST_RECORD`."""

@@ -156,7 +156,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED)},
         "held": sorted(map(str, profile.held)),
         "links": list(map(_format_link, profile.links)),
-        # COMPAT(0.5.0, running): that release expects each MAC address to be wrapped in a list.
+        # COMPAT(0.6.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
     }

@@ -61,14 +61,12 @@ class Choices:
         self.by_address: dict[Address, Choice] = {}
         self.since: str | None = None
         """The version to request the changes since, or None to request all addresses."""
-        self._version: str | None = None
 
     def update(self, response: Any) -> set[Address]:
         """Applies the response to a request with `since`, and returns the addresses whose choice differs."""
-        self.since = next_since(response)
-        if response["version"] == self._version:
+        if response["version"] == self.since:
             return set()
-        self._version = response["version"]
+        self.since = response["version"]
         listed = {choice.address: choice for choice in choices_in(response)}
         if response.get("since"):
             removed = {
@@ -81,12 +79,6 @@ class Choices:
             del self.by_address[address]
         self.by_address.update(listed)
         return changed | removed
-
-
-def next_since(response: Any) -> str | None:
-    """Returns the parameter `since` with which the next request gets only the changes after a response."""
-    # COMPAT(0.5.0, running): that release rejects the parameter, and its responses lack the field.
-    return str(response["version"]) if "since" in response else None
 
 
 def choices_in(response: Any) -> list[Choice]:

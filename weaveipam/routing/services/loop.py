@@ -36,7 +36,7 @@ from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder
 from weaveipam.routing.services.calico import Detection, detections_in
-from weaveipam.routing.services.choice import Choice, Choices, next_since, targets_in
+from weaveipam.routing.services.choice import Choice, Choices, targets_in
 from weaveipam.routing.services.handover import Handovers
 from weaveipam.routing.services.node_probe import NodeProbes, Target
 from weaveipam.routing.services.probe_sockets import open_prober
@@ -156,13 +156,12 @@ class Announcer:
 
     def _poll_daemon(self) -> None:
         """Long-polls the daemon on behalf of the loop, so that the loop can also wait for kernel events."""
-        since = None
         while True:
+            version = self._polled_version
             try:
-                response = self._client.announcements(self._polled_version, IDLE_S, since)
-                self._polled_version, since = response["version"], next_since(response)
+                self._polled_version = self._client.announcements(version, IDLE_S, since=version)["version"]
             except DaemonError:
-                self._polled_version = since = None
+                self._polled_version = None
                 time.sleep(_PAUSE_S)
             else:
                 self._wake_loop()
@@ -217,8 +216,7 @@ class Announcer:
             else:
                 self._log.update("announcer", None)
                 continue
-            # The daemon may have been replaced with a release that rejects `since`.
-            self._due_at, self._read_at, self._choices.since = 0.0, -math.inf, None
+            self._due_at, self._read_at = 0.0, -math.inf
 
     def _wait(self, holder: AddressHolder, changes: LinkEvents) -> None:
         """Waits for a change in the daemon's response, the probe results or a link, a conflict or a timer."""

@@ -1122,7 +1122,7 @@ _NO_REQUEST = {"", "0.0.0.0", "::"}  # noqa: S104 - kube-vip's placeholders for 
 
 
 class ServiceStep(NamedTuple):
-    """What happens to one Service."""
+    """The planned action for one Service, with its description for the user."""
 
     service: Object
     text: str

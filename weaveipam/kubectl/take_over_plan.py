@@ -1,8 +1,8 @@
 """
 Decides what `take-over` does with each Service that K3s's ServiceLB or kube-vip has served.
 
-The controller adopts the addresses in its pools by itself, and marks every other status as foreign. The plan
-relies on that verdict. This module performs no I/O.
+The controller automatically adopts addresses that are in its pools, and marks any other Service status as
+foreign. The plan relies on that classification. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _NO_REQUEST = {"", "0.0.0.0", "::"}  # noqa: S104 - kube-vip's placeholders for 
 
 
 class ServiceStep(NamedTuple):
-    """What happens to one Service."""
+    """The planned action for one Service, with its description for the user."""
 
     service: Object
     text: str

@@ -307,7 +307,7 @@ class ClaimPools:
 
     def withhold(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange, *, is_proven: bool) -> None:
         """
-        Keeps other claims from getting the address that a claim records. Whoever has the address keeps it.
+        Withholds a claim's recorded address from other claims, without revoking an existing allocation.
 
         If several claims record an address, the first one wins, unless a later one `is_proven` by its status.
         """

@@ -20,7 +20,7 @@ class Kind(NamedTuple):
     """
     `critical` means that clients are not served, or that addresses may be duplicated or lost.
 
-    It needs an observation. What is only predicted from rules or settings is a `warning`.
+    Only an observed failure is `critical`. A failure that is predicted from rules or settings is a `warning`.
     """
 
 

@@ -16,9 +16,9 @@ from pathlib import Path
 from ring.address import Family
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import TUNNEL_DEVICE
+from weaveipam.routing.sysctls import NET_SYSCTLS
 from weaveipam.system.log import PlainLog
 
-_SYSCTLS = Path("/proc/sys/net")
 _MOUNTED_SYSCTLS = Path("/host/proc/sys/net")
 """Where the DaemonSet mounts the host's network sysctls, because `/proc/sys` is read-only in a container."""
 _FORWARDING_SYSCTLS = {4: "ipv4/ip_forward", 6: "ipv6/conf/all/forwarding"}
@@ -66,7 +66,7 @@ def enable_proxy_arp(device: str) -> None:
 
 
 def _writable_sysctls() -> Path:
-    return _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else _SYSCTLS
+    return _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else NET_SYSCTLS
 
 
 def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:

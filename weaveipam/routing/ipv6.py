@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from weaveipam.routing.model import TUNNEL_DEVICE
+from weaveipam.routing.sysctls import NET_SYSCTLS
 
 MTU_MIN_BYTES = 1280
 """Linux disables IPv6 on a device with a smaller MTU (RFC 8200, section 5)."""
-_SETTINGS = Path("/proc/sys/net/ipv6/conf")
+_SETTINGS = NET_SYSCTLS / "ipv6" / "conf"
 
 
 def why_no_ipv6(mtu: int, *, has_tunnel: bool) -> str | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-_SYSCTLS = Path("/proc/sys/net")
+NET_SYSCTLS = Path("/proc/sys/net")
 
 
 def device_sysctl(device: str, name: str) -> int:
@@ -16,5 +16,5 @@ def device_sysctl(device: str, name: str) -> int:
 def read_sysctl(name: str, folder: str = "ipv4") -> int | None:
     """Returns an integer sysctl below `net`, or None if it cannot be read."""
     with suppress(OSError, ValueError):
-        return int((_SYSCTLS / folder / name).read_text())
+        return int((NET_SYSCTLS / folder / name).read_text())
     return None

@@ -156,7 +156,8 @@ release: $(if $(IMAGE),$(VENV)/compiler $(VENV)/installed) ## build a release in
 	  exit 1
 	fi
 	rm -rf build/release
-	WEAVEIPAM_RELEASE=1 $(BIN)/python -m tools.release --download-url="$(DOWNLOAD_URL)" "$(IMAGE)" build/release
+	WEAVEIPAM_RELEASE=1 $(BIN)/python -m tools.release --download-url="$(DOWNLOAD_URL)" \
+	  --source-url="$(SOURCE_URL)" "$(IMAGE)" build/release
 	rm -rf dist
 	mv build/release dist
 	ls -l dist

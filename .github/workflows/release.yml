@@ -91,7 +91,8 @@ jobs:
       - name: Build the files
         run: |
           downloads="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$TAG"
-          make release IMAGE="$IMAGE" DOWNLOAD_URL="$downloads"
+          sources="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
+          make release IMAGE="$IMAGE" DOWNLOAD_URL="$downloads" SOURCE_URL="$sources"
       - name: Run the demo of the wheel
         run: make demo WHEEL=1 ARGS=--loopback
       - name: Keep the files of a rehearsal

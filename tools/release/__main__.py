@@ -34,7 +34,7 @@ def find_tool(name: str) -> str:
     return tool
 
 
-def write(image: Image, directory: Path, download_url: str) -> None:
+def write(image: Image, directory: Path, download_url: str, source_url: str) -> None:
     """
     Creates `directory`, and writes all release artifacts into it.
 
@@ -42,8 +42,9 @@ def write(image: Image, directory: Path, download_url: str) -> None:
         ReleaseError: a tool is missing, or an input is invalid or out of date. Nothing was written.
         subprocess.CalledProcessError: a build command has failed, and has printed the reason.
     """
-    if download_url and not download_url.startswith(("https://", "http://")):
-        raise ReleaseError(f"the download URL {download_url!r} must start with https:// or http://")
+    for kind, url in (("download", download_url), ("source", source_url)):
+        if url and not url.startswith(("https://", "http://")):
+            raise ReleaseError(f"the {kind} URL {url!r} must start with https:// or http://")
     helm, kubectl = find_tool("helm"), find_tool("kubectl")
     if problem := version.problem(version.ROOT, __version__):
         raise ReleaseError(problem)
@@ -52,7 +53,7 @@ def write(image: Image, directory: Path, download_url: str) -> None:
     for name, text in texts.items():
         (directory / name).write_text(text)
     plugin.package(directory, download_url)
-    chart.package(helm, image, directory, download_url)
+    chart.package(helm, image, directory, download_url, source_url)
     # This builds the sdist, and then the wheel from the sdist, which proves that the sdist is complete.
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(directory), str(version.ROOT)]
     subprocess.run(command, check=True)  # noqa: S603 - run without a shell
@@ -69,10 +70,11 @@ def main() -> str | None:
     parser.add_argument("image", help="the image that the files name; its default tag is the version")
     parser.add_argument("directory", type=Path, help="a new directory for the files")
     parser.add_argument("--download-url", default="", help="where the files will be published")
+    parser.add_argument("--source-url", default="", help="where the release's source files can be browsed")
     arguments = parser.parse_args()
     try:
         image = Image.parse(arguments.image)
-        write(image, arguments.directory, arguments.download_url)
+        write(image, arguments.directory, arguments.download_url, arguments.source_url)
     except (ReleaseError, OSError, subprocess.CalledProcessError) as error:
         return str(error)
     sys.stdout.write(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import posixpath
+import re
 import shlex
 import shutil
 import subprocess
@@ -16,13 +18,15 @@ from tools.release.manifests import DEPLOY
 from weaveipam import __version__
 
 CHART = DEPLOY / "helm" / "weaveipam"
+_RELATIVE_LINK = re.compile(r"\[([^]]+)\]\((?!#|\w+:)([^)]+)\)")
 
 
-def package(helm: str, image: Image, directory: Path, download_url: str = "") -> None:
+def package(helm: str, image: Image, directory: Path, download_url: str = "", source_url: str = "") -> None:
     """
     Writes `weaveipam-VERSION.tgz` into a directory.
 
-    The chart's README installs that file from `download_url`, or else from the current directory.
+    The chart's README installs that file from `download_url`, or else from the current directory. Its links
+    point to the source files under `source_url`, or else become plain paths.
 
     Raises:
         subprocess.CalledProcessError: Helm has failed, and has printed the reason.
@@ -34,7 +38,7 @@ def package(helm: str, image: Image, directory: Path, download_url: str = "") ->
         # The defaults for values that users leave empty.
         shutil.copy(values, copy / "manifests" / "defaults.yaml")
         readme = copy / "README.md"
-        readme.write_text(_adapt_readme(readme.read_text(), image, download_url))
+        readme.write_text(_resolve_links(_adapt_readme(readme.read_text(), image, download_url), source_url))
         command = [helm, "package", str(copy), "--destination", str(directory)]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - run without a shell
 
@@ -51,6 +55,16 @@ def _adapt_readme(readme: str, image: Image, download_url: str) -> str:
         assert old in readme, f"the chart's README.md lacks {old!r}"
         readme = readme.replace(old, new)
     return readme
+
+
+def _resolve_links(readme: str, source_url: str) -> str:
+    """Replaces the relative links, which work only in the repository."""
+
+    def resolve(link: re.Match[str]) -> str:
+        text, path = link[1], posixpath.normpath(f"{CHART.relative_to(DEPLOY.parent)}/{link[2]}")
+        return f"[{text}]({source_url.rstrip('/')}/{path})" if source_url else f"{text} (`{path}`)"
+
+    return _RELATIVE_LINK.sub(resolve, readme)
 
 
 def _with_image(values: str, image: Image) -> str:

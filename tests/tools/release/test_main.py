@@ -128,6 +128,22 @@ def test_the_chart_shows_no_placeholder(helm: str, url: str, tmp_path: Path) -> 
     assert "registry.example.org" not in shown
 
 
+@pytest.mark.parametrize(
+    ("url", "expected"),
+    [
+        ("", "routing (`docs/routes.md#options`)"),
+        ("https://git.example.org/v1/", "[routing](https://git.example.org/v1/docs/routes.md#options)"),
+    ],
+)
+def test_the_chart_has_no_relative_link(helm: str, url: str, expected: str, tmp_path: Path) -> None:
+    """The packaged README links to the published sources, or else gives each file's path."""
+    chart.package(helm, Image.parse(IMAGE), tmp_path, source_url=url)
+    readme = run(helm, "show", "readme", *tmp_path.iterdir())
+
+    assert expected in readme
+    assert not re.findall(r"\]\((?!#|https://).*", readme)
+
+
 def test_the_wheel_of_the_source_archive_is_complete(dist: Path) -> None:
     """The wheel that is built from the source archive has the version, all modules, and the CNI plugin."""
     (wheel,) = dist.glob("*.whl")

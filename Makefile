@@ -6,7 +6,7 @@
 VENV := .venv
 BIN := $(VENV)/bin
 # Candidate interpreters for .venv. The first one that is new enough and has the venv module is used.
-PYTHONS := $(PYTHON) python3 python3.14 python3.13 python3.12 python3.11
+PYTHONS := $(PYTHON) python3 python3.15 python3.14 python3.13 python3.12 python3.11
 # Passed to the command that a target runs: make test ARGS="-k ring", make demo ARGS=--loopback.
 ARGS :=
 # make test WHEEL=1 and make demo WHEEL=1 run dist/*.whl, in an environment and a folder without the sources.

@@ -20,7 +20,7 @@ jobs:
         # The architectures of the image.
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         # The oldest and newest versions that pyproject.toml lists.
-        python: ["3.11", "3.14"]
+        python: ["3.11", "3.15"]
     env:
       PYTHON: python${{ matrix.python }}
     steps:

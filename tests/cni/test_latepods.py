@@ -49,8 +49,8 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
         return await allocator.ask(request)
 
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, AsyncExitStack() as stack:
-        for name, annotations in pods.items():
-            new = {"metadata": {"name": name, "annotations": annotations}, "spec": spec}
+        for name, annotated in pods.items():
+            new = {"metadata": {"name": name, "annotations": annotated}, "spec": spec}
             await client.create(PODS, new, "default")
         directory = PodCache(client, "node-1", lambda _: None, 0.2)
         eager, waiting = (

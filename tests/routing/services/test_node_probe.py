@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import io
 import json
+import select
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from ipaddress import ip_address
 from typing import Any
 
@@ -18,7 +20,7 @@ from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.services.node_probe import NodeProbes, Target
-from weaveipam.routing.services.probe_sockets import open_prober
+from weaveipam.routing.services.probe_sockets import ProbeSockets, open_prober
 from weaveipam.system.log import PlainLog
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
@@ -102,3 +104,16 @@ def test_a_silence_ends_without_an_answer(segments: Segments, watcher: Watcher) 
         watcher.probes.reconcile([], watcher.now),
         watcher.probes.probe_results.silent,
     )
+
+
+def test_a_probe_does_not_claim_the_address_of_the_node(segments: Segments, host: str) -> None:
+    """A probe has a sender address, because a starting node otherwise sees a conflict (RFC 5227, 2.1.1)."""
+    other, source = segments.add("other", 0, 2), ip_address("172.30.0.1")
+    with (
+        closing(within(other, lambda: ProbeSockets("eth0", 4))) as receiver,
+        closing(within(host, lambda: ProbeSockets("eth0", 4))) as sender,
+    ):
+        sender.probe_host(ip_address("172.30.0.2"), link_of(other)["address"], source)
+
+        assert select.select([receiver], [], [], PATIENCE_S)[0]
+        assert [(source, link_of(host)["address"])] == [*receiver.responses()]

@@ -246,7 +246,9 @@ class ProbeSockets:
         If `hardware` is empty, this sends an ordinary broadcast or multicast request from `source`.
         """
         if self._is_arp:
-            sender, broadcast = bytes(4) if hardware else source.packed, BROADCAST
+            # Without a sender address, a node that is configuring its own address would take the request
+            # for a conflict, and stay offline (RFC 5227, section 2.1.1).
+            sender, broadcast = source.packed, BROADCAST
             packet = ARP_PACKET.pack(
                 ETHERNET, IP, 6, 4, REQUEST, self._hardware, sender, bytes(6), address.packed
             )

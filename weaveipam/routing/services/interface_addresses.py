@@ -15,6 +15,7 @@ from ipaddress import ip_interface
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.netlink import Netlink, encode_change
 from weaveipam.routing.services.addresses import (
+    HeldAddress,
     HostAddresses,
     KnownAddresses,
     add_request,
@@ -64,8 +65,9 @@ class InterfaceAddresses:
         self._interfaces.read(present.own if present else self.known.own, now)
         indices = self._interfaces.indices
         self._dummies = {indices.get(name, 0) for name in (self._service_device, SKIPPED_DEVICE)}
-        if present is not None and self._restore(present, now):
-            present = read_host_addresses(self._netlink)
+        if present is not None:
+            # Do not read the kernel again, because the other program may have deleted more addresses by now.
+            present.held.update(self._restore(present, now))
         has_changed = present is not None and self._replace_known(present)
         if before == (self._interfaces.links, self._dummies):
             return has_changed
@@ -74,21 +76,25 @@ class InterfaceAddresses:
             self.read(now, reads_addresses=True)
         return True
 
-    def _restore(self, present: HostAddresses, now: float) -> bool:
+    def _restore(self, present: HostAddresses, now: float) -> dict[DeviceAddress, HeldAddress]:
         """
-        Adds the local addresses again that another program has deleted. Returns whether there were any.
+        Adds the local addresses again that another program has deleted, and returns their states.
 
         A network manager does so when it restarts. If the daemon heard of that, it would elect another node.
         """
+        if now >= self._valid_until:
+            return {}
         links = self._interfaces.links
         own = {own.interface.ip for own in present.own if own.device in links}
-        requests = [
-            add_request(assigned, math.ceil(self._valid_until - now), has_route=False)
+        missing = [
+            assigned
             for assigned in self._renewals.keys() - present.held.keys()
-            if now < self._valid_until and assigned.device in links and links[assigned.device].state != "down"
+            if assigned.device in links and links[assigned.device].state != "down"
             if self._can_stay(assigned) and assigned.interface.ip not in own
         ]
-        return bool(self._netlink.change(requests))
+        state = HeldAddress(math.ceil(self._valid_until - now), is_usable=True, is_first=False)
+        errors = self._netlink.change([add_request(it, state.left_s, has_route=False) for it in missing])
+        return {assigned: state for assigned, error in zip(missing, errors, strict=True) if not error}
 
     def _replace_known(self, present: HostAddresses) -> bool:
         """Takes over the addresses that were read from the kernel. Returns whether they are unexpected."""

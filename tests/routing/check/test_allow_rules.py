@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from ipaddress import ip_address
 
 import pytest
@@ -33,3 +34,11 @@ def test_no_rule_admits_strangers(drop: Drop) -> None:
         (CLIENTS, for_service_port(drop, packet)),
     ):
         assert command.count(peers) == sum(map(command.lower().count, ("accept", "allow"))) > 0
+
+
+def test_firewalld_gets_one_kind_of_change_per_call() -> None:
+    """No call of firewall-cmd combines different `--add` options, because they are mutually exclusive."""
+    command = for_pods(Drop("inet firewalld", "x", "firewalld"), 4, [(NODES, "10.32.0.0/16")])
+
+    kinds = [set(re.findall(r"--add-([a-z-]+)", call)) for call in command.split("firewall-cmd")]
+    assert [{"source"}, {"ingress-zone"}, {"egress-zone"}, {"rich-rule"}] == [*filter(None, kinds)]

@@ -44,10 +44,8 @@ class Drop(NamedTuple):
 
 def for_pods(drop: Drop, version: int, pairs: Sequence[tuple[str, str]]) -> str:
     """Returns the command that allows forwarding from the first to the second network of each pair."""
-    if drop.manager == "firewalld":  # the zone `trusted` would also open all ports of the host
-        rules = (_rich_rule(version, f"source address={one} destination address={two}") for one, two in pairs)
-        policy = _firewalld("--policy=weaveipam --add-ingress-zone=ANY --add-egress-zone=ANY", *rules)
-        return f"firewall-cmd --permanent --new-policy=weaveipam; {policy}"
+    if drop.manager == "firewalld":
+        return _firewalld_policy(version, pairs)
     if drop.manager == "ufw":
         return "; ".join(f"ufw route allow from {one} to {two}" for one, two in pairs)
     if drop.is_iptables:  # our own FORWARD chain exists in only one iptables variant
@@ -110,6 +108,27 @@ def _iptables(drop: Drop, hook: str, *matches: str) -> str:
 
 def _nft(drop: Drop, *matches: str) -> str:
     return "; ".join(f"nft insert rule {drop.table} {drop.chain} {match} accept" for match in matches)
+
+
+def _firewalld_policy(version: int, pairs: Sequence[tuple[str, str]]) -> str:
+    """
+    Returns the commands that put the pods into their own zone, and allow the `pairs` in a policy.
+
+    firewalld 2 applies no policy between interfaces that are bound to no zone, such as those of pods. The
+    zone `trusted` would open all ports of the host, and the default zone would forward strangers to pods.
+    """
+    pods = sorted({network for pair in pairs for network in pair} - {NODES})
+    # firewall-cmd accepts only one kind of change per call. A step may fail because it has been done before.
+    steps = (
+        "--new-zone=weaveipam-pods",
+        *(f"--zone=weaveipam-pods --add-source={network}" for network in pods),
+        "--new-policy=weaveipam",
+        "--policy=weaveipam --add-ingress-zone=ANY",
+        "--policy=weaveipam --add-egress-zone=ANY",
+    )
+    preparation = "".join(f"firewall-cmd --permanent {step}; " for step in steps)
+    rules = (_rich_rule(version, f"source address={one} destination address={two}") for one, two in pairs)
+    return preparation + _firewalld("--policy=weaveipam", *rules)
 
 
 def _rich_rule(version: int, match: str) -> str:

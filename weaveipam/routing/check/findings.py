@@ -28,7 +28,8 @@ HARMLESS = frozenset(
 PER_KIND_MAX = 5
 """The most findings of one kind. Findings are sent to other daemons, so they must fit into a packet."""
 _VALUE_CHARACTERS_MAX = 120
-_DETAIL_CHARACTERS_MAX = 900
+_DETAIL_CHARACTERS_MAX = 1300
+"""Enough for the longest remedy, which opens firewalld for an IPv6 pool."""
 
 
 class Finding(NamedTuple):

@@ -47,7 +47,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: netbox nomad sim-nightly wheel image release docs generate lock clean
+.PHONY: netbox nomad network-services sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
 	@echo "make TARGET [ARGS=...]"
@@ -99,6 +99,9 @@ netbox: $(NETBOX)/installed $(VENV)/installed ## install NetBox for its nightly 
 
 nomad: $(NOMAD)/installed ## install Nomad for its nightly test
 
+network-services: $(VENV)/installed ## unpack networkd, NetworkManager and firewalld for their nightly tests
+	@exec $(BIN)/python -m simulations.testbeds.network_services
+
 image: $(VENV)/installed ## build deploy/Dockerfile into .cache for the image tests (takes minutes)
 	@exec $(BIN)/python -m simulations.testbeds.kubernetes.dockerfile $(ARGS)
 
@@ -135,6 +138,7 @@ sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly te
 	      $(MAKE) image ARGS=--if-possible
 	      $(MAKE) netbox || true
 	      $(MAKE) nomad || true
+	      $(MAKE) network-services || true
 	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly ;;
 	    fresh) $(MAKE) test-fresh ;;
 	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;

@@ -22,6 +22,7 @@ _EXCLUDED_DIRECTORIES = ("doc", "info", "locale", "man")
 """The directories under /usr/share that a slim image keeps empty, except for `copyright` files."""
 
 _KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+_DOWNLOAD_WITH_DEPENDENCIES = ("install", "--download-only", "--no-install-recommends", "--yes")
 _CA_CERTIFICATES = "usr/local/share/ca-certificates"
 _PIP_SETTINGS = ("index-url", "trusted-host", "proxy", "timeout", "default-timeout")
 """The pip settings that are copied to the new system. None of them refers to a file on this machine."""
@@ -50,9 +51,18 @@ def bootstrap(release: str, root: Path) -> None:
         shutil.copytree(Path("/", _CA_CERTIFICATES), root / _CA_CERTIFICATES, dirs_exist_ok=True)
 
 
-def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
+def unpack(
+    suite: str,
+    packages: Sequence[str],
+    root: Path,
+    *,
+    with_dependencies: bool = False,
+    architecture: str = "",
+) -> None:
     """
     Extracts packages from a suite, such as `testing`, into a directory. Does not require root.
+
+    No install script runs, so `architecture` can be a foreign one, such as `arm64`.
 
     Raises:
         OSError: this machine has no Debian mirror configured, or apt failed.
@@ -71,11 +81,17 @@ def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
             "Dir::Etc::SourceParts": "-",
             "Dir::State::Lists": folder / "lists",
             "Dir::State::Status": os.devnull,
+            "Debug::NoLocking": "true",
             "Dir::Cache": folder,
+            "Dir::Cache::Archives": folder,
         }
+        if architecture:
+            settings |= {"APT::Architecture": architecture, "APT::Architectures": architecture}
         apt = ["apt-get", "--quiet", *(f"--option={key}={value}" for key, value in settings.items())]
         _run([*apt, "update", "--error-on=any"], folder)
-        _run([*apt, "download", *packages], folder)
+        download = _DOWNLOAD_WITH_DEPENDENCIES if with_dependencies else ("download",)
+        _run([*apt, *download, *packages], folder)
+        root.mkdir(parents=True, exist_ok=True)
         for archive in folder.glob("*.deb"):
             _run(["dpkg-deb", "--extract", archive.name, str(root.absolute())], folder)
 

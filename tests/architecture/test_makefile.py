@@ -66,6 +66,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "kubernetes",
         "netbox",
         "nomad",
+        "network-services",
         "image",
         "check",
         "bench",

@@ -10,6 +10,7 @@ import pytest
 
 from weaveipam.routing.check.allow_rules import NODES, Drop
 from weaveipam.routing.check.diagnosis import Facts, PathToAddress, RouteLookup, diagnose, packets
+from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.verdicts import Device
 
 POOL = ip_network("10.32.0.0/16")
@@ -99,6 +100,16 @@ def test_the_command_fits_the_firewall(hook: str, drop: Drop, command: str) -> N
 
     (line,) = said(drops=drops).splitlines()
     assert command in line
+
+
+def test_the_longest_command_is_not_truncated() -> None:
+    """The finding contains the whole command that opens firewalld for a pool with a long IPv6 prefix."""
+    facts = replace(HEALTHY, prefixes=[ip_network("fd00:1111:2222:3333:4444:5555:6666:7700/120")], paths=[])
+    drop = Drop("inet firewalld", "filter_FORWARD_POLICIES", "firewalld")
+
+    (finding,) = findings_of(diagnose(replace(facts, drops=dict.fromkeys(packets(facts), drop))))
+
+    assert finding.detail.endswith("firewall-cmd --reload")
 
 
 @pytest.mark.parametrize(("ports", "count"), [([6783], 1), ([6783, 7000], 0)])

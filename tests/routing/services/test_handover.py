@@ -24,3 +24,13 @@ def test_it_needs_a_move() -> None:
     """Nothing is forwarded for an address that the host had before, or whose previous node is lost."""
     assert {} == Handovers().previous([MOVED], [ADDRESS], 0)
     assert {} == Handovers().previous([MOVED._replace(previous=None)], [], 0)
+
+
+def test_it_lasts_while_the_address_moves_again() -> None:
+    """The forwarding continues after another node is elected, until this host has given up the address."""
+    moves, leaving = Handovers(), MOVED._replace(here=False, previous=None)
+    moves.previous([MOVED], [], 0)
+
+    assert {ADDRESS: NODE} == moves.previous([leaving], [ADDRESS], 10)
+    assert {} == moves.previous([leaving], [], 12)
+    assert {} == Handovers().previous([leaving], [ADDRESS], 0)

@@ -22,6 +22,8 @@ class Handovers:
     def __init__(self) -> None:
         self._until: dict[Address, float] = {}
         """When the forwarding ends, for each address."""
+        self._nodes: dict[Address, Address] = {}
+        """The previous node's IP, for each address."""
 
     def previous(
         self, choices: Iterable[Choice], held: Collection[Address], now: float
@@ -30,9 +32,16 @@ class Handovers:
         Returns the previous node's IP for each Service address whose connections must be forwarded now.
 
         `held` are the addresses that this host already has. The forwarding period starts when an address is
-        among them.
+        among them. If the address moves again, clients still use this host until it gives up the address, so
+        the forwarding continues until then.
         """
-        moved = {choice.address: choice.previous for choice in choices if choice.here and choice.previous}
+        moved: dict[Address, Address] = {}
+        for choice in choices:
+            if choice.here and choice.previous:
+                moved[choice.address] = choice.previous
+            elif not choice.here and choice.address in held and choice.address in self._nodes:
+                moved[choice.address] = self._nodes[choice.address]
+        self._nodes = moved
         self._until = {
             address: self._until.get(address, now) if address in held else now + FORWARDING_S
             for address in moved

@@ -15,6 +15,7 @@ import sys
 import sysconfig
 import time
 import uuid
+from abc import abstractmethod
 from pathlib import Path
 
 import weaveipam
@@ -91,7 +92,35 @@ def why_no_systemd(**others: str) -> str | None:
     return f"needs apt-get install {' '.join(missing)}" if missing else None
 
 
-class SystemdHost(Closable):
+class LinuxHost(Closable):
+    """A container or virtual machine that runs systemd."""
+
+    root: Path
+    """The directory with the files for the host's disk."""
+
+    @abstractmethod
+    def run(self, commands: str) -> str:
+        """Runs shell commands as root in /root, and returns their output. Raises `HostError` if one fails."""
+
+    def repeat(self, commands: str) -> str:
+        """Repeats `run` until it succeeds. On timeout, raises `HostError` with the end of the journal."""
+        deadline = time.monotonic() + _TIMEOUT_S
+        while True:
+            try:
+                return self.run(commands)
+            except HostError as error:
+                if time.monotonic() > deadline:
+                    raise HostError(f"{error}\n{self.run('journalctl --lines=50')}") from None
+            time.sleep(0.5)
+
+    def write(self, path: str, text: str) -> None:
+        """Writes a file under `root`, and creates its directory."""
+        file = self.root / path.lstrip("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+
+
+class SystemdHost(LinuxHost):
     """
     A host whose disk is `directory`/root. It is powered off until `power_on` is called.
 
@@ -127,12 +156,6 @@ class SystemdHost(Closable):
         for unit, text in _UNITS.items():
             self.write(f"/etc/systemd/system/{unit}", text)
 
-    def write(self, path: str, text: str) -> None:
-        """Writes a file on the host's disk, and creates its directory."""
-        file = self.root / path.lstrip("/")
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
-
     def share_weaveipam(self) -> None:
         """Makes this environment's weaveipam available in /opt/weaveipam, which is much faster than pip."""
         # The packages cannot keep their paths, because the units hide /home and /root.
@@ -166,7 +189,6 @@ class SystemdHost(Closable):
         self.repeat("systemctl is-system-running --wait | grep -E 'running|degraded'")
 
     def run(self, commands: str) -> str:
-        """Runs shell commands as root in /root, and returns their output. Raises `HostError` if one fails."""
         result = subprocess.run(
             ["sh", "-ec", _ENTER, str(self._records.pid(_INIT)), "bash", "-euc", f"cd; {commands}"],
             check=False,
@@ -179,17 +201,6 @@ class SystemdHost(Closable):
         if result.returncode != 0:
             raise HostError(f"{self.name}: {commands}\n{result.stdout}{result.stderr}")
         return result.stdout.strip()
-
-    def repeat(self, commands: str) -> str:
-        """Repeats `run` until it succeeds. On timeout, raises `HostError` with the end of the journal."""
-        deadline = time.monotonic() + _TIMEOUT_S
-        while True:
-            try:
-                return self.run(commands)
-            except HostError as error:
-                if time.monotonic() > deadline:
-                    raise HostError(f"{error}\n{self.run('journalctl --lines=50')}") from None
-            time.sleep(0.5)
 
     def shut_down(self) -> None:
         """Lets systemd stop all units in order, and waits until the host is off."""

@@ -106,7 +106,7 @@ class AnnouncingCluster(Closable):
                 for number in (PORT, OTHER_PORT):
                     _serve(stack, host, ("::", number), partial(_greet, name))
             for host in (self._client, *self._hosts.values()):
-                _serve(stack, host, ("::ffff:127.0.0.1", port), partial(self._forward, port))
+                _serve(stack, host, ("::", port), partial(self._forward, port))
             account = self._install(directory / "account", kubeconfig.with_name("ca.crt"))
             self.daemons: dict[str, Daemon] = {}
             self.routes: dict[str, RoutesProcess] = {}
@@ -304,7 +304,7 @@ class AnnouncingCluster(Closable):
         self._stack.close()
 
     def _forward(self, port: int, downstream: socket.socket) -> None:
-        """Proxies a connection from a node's loopback interface to the API server outside it."""
+        """Proxies a connection from a host's namespace to the API server outside it."""
         with socket.create_connection(("127.0.0.1", port)) as upstream:
             for end in (downstream, upstream):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

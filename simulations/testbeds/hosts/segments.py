@@ -47,10 +47,10 @@ class Segments(Lab):
         """
         host = self._add(name)
         veth(self.switch, port_of(name), host, UPLINK)
-        within(self.switch, lambda: _plug(port_of(name), _bridge(segment)))
+        within(self.switch, lambda: _plug(port_of(name), bridge_of(segment)))
         within(host, lambda: _build_host(segment, number))
         within(host, lambda: _wait_for_carrier(UPLINK))
-        within(self.switch, lambda: _wait_for_carrier(port_of(name), _bridge(segment)))
+        within(self.switch, lambda: _wait_for_carrier(port_of(name), bridge_of(segment)))
         address = f"172.30.{segment}.{number}" if family == 4 else f"[fd30:{segment}::{number}]"  # noqa: PLR2004 - IP version
         endpoint = f"{address}:{GOSSIP_PORT}"
         self._places[name] = Place(endpoint, endpoint, host)
@@ -67,7 +67,7 @@ class Segments(Lab):
         try:
             yield
         finally:
-            within(self.switch, lambda: _plug(port_of(name), _bridge(segment)))
+            within(self.switch, lambda: _plug(port_of(name), bridge_of(segment)))
 
 
 def set_sysctl(namespace: str, name: str, value: str) -> None:
@@ -76,15 +76,16 @@ def set_sysctl(namespace: str, name: str, value: str) -> None:
     within(namespace, lambda: path.write_text(value))
 
 
-def _bridge(segment: int) -> str:
+def bridge_of(segment: int) -> str:
+    """Returns the name of a segment's bridge in the namespace `Segments.switch`."""
     return f"segment{segment}"
 
 
 def _build_router(count: int) -> None:
     with IPRoute() as route:
         for segment in range(count):
-            route.link("add", ifname=_bridge(segment), kind="bridge")
-            index = route.link_lookup(ifname=_bridge(segment))[0]
+            route.link("add", ifname=bridge_of(segment), kind="bridge")
+            index = route.link_lookup(ifname=bridge_of(segment))[0]
             _add_addresses(route, index, segment, _ROUTER)
             route.link("set", index=index, state="up")
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")

@@ -1,5 +1,5 @@
 """
-Emulates slow links in user space, for kernels without netem.
+Emulates slow links and VLAN trunks in user space, for kernels without netem or 802.1Q.
 
 Each link, or *cable*, is a pair of TAP devices, and one thread copies the frames between them. Linux
 documents TAP devices in Documentation/networking/tuntap.rst.
@@ -25,6 +25,10 @@ _IFF_TAP, _IFF_NO_PI = 0x0002, 0x1000
 _INTERFACE_REQUEST = struct.Struct("16sH22x")
 """The `struct ifreq` that TUNSETIFF expects, with the interface name and flags."""
 
+_VLAN_ETHERTYPE = 0x8100
+_TAG_OFFSET = 12
+"""A VLAN tag follows the two MAC addresses."""
+
 _FRAME_BYTES_MAX = 9216
 _READ_BATCH_MAX = 64
 """The maximum number of frames to read from one device before serving the others."""
@@ -45,6 +49,8 @@ class _Direction:
         """The time at which the last queued frame will have been transmitted."""
         self.waiting_count = 0
         """The number of frames in flight."""
+        self.removed_tag = self.added_tag = b""
+        """The VLAN tags with which frames must arrive, and with which they leave."""
 
 
 class Wires(Closable):
@@ -92,6 +98,11 @@ class Wires(Closable):
             direction = self._directions[source]
             direction.delay_s, direction.bytes_per_s = delay_s, bytes_per_s
 
+    def tag(self, name: str, vlan: int) -> None:
+        """Makes a cable carry one VLAN, which is tagged at the interface `name` and untagged at its peer."""
+        tagged, untagged = (self._directions[source] for source in self._cables[name])
+        tagged.removed_tag = untagged.added_tag = struct.pack("!HH", _VLAN_ETHERTYPE, vlan)
+
     def close(self) -> None:
         """Stops the thread and removes all cables. Safe to call more than once."""
         if self._poll.closed:
@@ -121,7 +132,9 @@ class Wires(Closable):
             except OSError:  # the device was removed with its namespace
                 self._poll.unregister(source)
                 return
-            self._enqueue(direction, frame)
+            if frame.startswith(direction.removed_tag, _TAG_OFFSET):
+                rest = frame[_TAG_OFFSET + len(direction.removed_tag) :]
+                self._enqueue(direction, frame[:_TAG_OFFSET] + direction.added_tag + rest)
 
     def _enqueue(self, direction: _Direction, frame: bytes) -> None:
         if not direction.delay_s and not direction.bytes_per_s and not direction.waiting_count:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from simulations.testbeds.hosts.namespaces import Lab
-from simulations.testbeds.systemd import SystemdHost
+from simulations.testbeds.systemd import LinuxHost, SystemdHost
 from support.kubernetes_page import ROOT, sections
 
 DOCS = ROOT / "docs"
@@ -84,7 +84,7 @@ def allocated(host: SystemdHost) -> dict[str, str]:
     return {row[1]: row[0] for row in rows if not row[1].startswith("routes/")}
 
 
-def require_health(hosts: list[SystemdHost]) -> None:
+def require_health(hosts: Sequence[LinuxHost]) -> None:
     """No unit has failed or crashed since the boot, and `check` finds no problem."""
     for host in hosts:
         assert host.run("systemctl is-system-running || systemctl --failed") == "running"

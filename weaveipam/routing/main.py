@@ -298,6 +298,7 @@ class RoutesLoop:
             self._rules_due.clear()
             with self._rule_rounds.track_round():
                 inputs, services, moved = self._firewall_inputs, self._announcer.ports, self._announcer.moved
+                self._announcer.begin_applying(services or {}, moved)
                 firewall.reconcile(inputs._replace(services=services, moved=moved, own=self._announcer.own))
             self._announcer.applied_ports, self._announcer.applied_moved = services or {}, moved
             if inputs != self._applied_inputs:

@@ -129,6 +129,13 @@ class Announcer:
         reset.
         """
 
+    def begin_applying(self, ports: ServicePorts, moved: Mapping[Address, Address]) -> None:
+        """Forgets the rules that the firewall thread is about to remove, in case their address returns."""
+        if ports is not self.applied_ports:
+            self.applied_ports = {key: value for key, value in self.applied_ports.items() if key in ports}
+        if moved is not self.applied_moved:
+            self.applied_moved = {key: value for key, value in self.applied_moved.items() if key in moved}
+
     @property
     def calico(self) -> list[Detection]:
         """Calico's autodetection settings for this host, as the daemon last reported them."""

@@ -19,7 +19,7 @@ CHECKOUT := $(INSTALLED)/checkout
 # The environment, the cache and the output of `make docs`.
 DOCS := build/docs
 # The parts that `make sim-nightly` runs.
-PARTS := seeds tests fresh defects coverage
+PARTS := seeds tests vm fresh defects coverage
 # What `make kubernetes` installs, and where. Set KUBEBUILDER_ASSETS to use other binaries.
 KUBERNETES_VERSION := 1.34.3
 HELM_VERSION := 4.2.0
@@ -47,7 +47,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: netbox nomad network-services sim-nightly wheel image release docs generate lock clean
+.PHONY: test-vm netbox nomad network-services sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
 	@echo "make TARGET [ARGS=...]"
@@ -79,6 +79,11 @@ test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## run
 
 test-fresh: $(VENV)/installed ## run the demo and tests on a minimal Debian (needs root and debootstrap)
 	@exec $(BIN)/python -m simulations.testbeds.fresh_machine make demo test
+
+# The tests run one at a time, because an emulated machine needs a whole core.
+test-vm: $(VENV)/dev $(VENV)/installed ## run the tests on Debian's stock kernel (needs root and QEMU)
+	@$(BIN)/python -m simulations.testbeds.vm.image
+	exec $(BIN)/pytest -m nightly tests/e2e/vm $(ARGS)
 
 # There is no threshold. Tracing slows the code down, so a failed test does not suppress the report.
 coverage: $(VENV)/dev $(VENV)/installed ## report the lines and branches that no test executes
@@ -139,11 +144,12 @@ sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly te
 	      $(MAKE) netbox || true
 	      $(MAKE) nomad || true
 	      $(MAKE) network-services || true
-	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly ;;
+	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly --ignore=tests/e2e/vm ;;
+	    vm) $(MAKE) test-vm ;;
 	    fresh) $(MAKE) test-fresh ;;
 	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
 	    coverage) $(MAKE) coverage ;;
-	    *) echo "Unknown part '$$part'. Choose from seeds, tests, fresh, defects and coverage." >&2; exit 1 ;;
+	    *) echo "Unknown part '$$part'. Choose from seeds, tests, vm, fresh, defects, coverage." >&2; exit 1 ;;
 	  esac
 	done
 

@@ -16,10 +16,11 @@ jobs:
       fail-fast: false
       matrix:
         # Each part takes up to hours, so it gets its own job to stay within GitHub's time limit.
-        part: [seeds, tests, fresh, defects, coverage]
+        part: [seeds, tests, vm, fresh, defects, coverage]
     uses: ./.github/workflows/privileged.yml
     with:
-      # The extra packages are for the tests with NetBox.
+      # The extra packages are for the tests with QEMU and NetBox.
       command: >-
-        .ci/run setup && apt-get install --yes --no-install-recommends libpq-dev postgresql redis-server &&
+        .ci/run setup && apt-get install --yes --no-install-recommends e2fsprogs qemu-system-x86
+        libpq-dev postgresql redis-server &&
         make sim-nightly PARTS=${{ matrix.part }}

@@ -19,7 +19,7 @@ CHECKOUT := $(INSTALLED)/checkout
 # The environment, the cache and the output of `make docs`.
 DOCS := build/docs
 # The parts that `make sim-nightly` runs.
-PARTS := seeds tests vm fresh defects coverage
+PARTS := seeds tests vm arm64 fresh defects coverage
 # What `make kubernetes` installs, and where. Set KUBEBUILDER_ASSETS to use other binaries.
 KUBERNETES_VERSION := 1.34.3
 HELM_VERSION := 4.2.0
@@ -47,11 +47,12 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: test-vm netbox nomad network-services sim-nightly wheel image release docs generate lock clean
+.PHONY: test-vm test-arm64
+.PHONY: netbox nomad network-services sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
 	@echo "make TARGET [ARGS=...]"
-	sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST)
+	sed -n 's/^\([a-z0-9-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST)
 
 demo: $(if $(WHEEL),$(INSTALLED)/runtime,$(VENV)/installed) ## run a cluster through a network partition
 	@exec $(if $(WHEEL),$(INSTALLED)/bin,$(BIN))/weaveipam demo $(ARGS)
@@ -84,6 +85,10 @@ test-fresh: $(VENV)/installed ## run the demo and tests on a minimal Debian (nee
 test-vm: $(VENV)/dev $(VENV)/installed ## run the tests on Debian's stock kernel (needs root and QEMU)
 	@$(BIN)/python -m simulations.testbeds.vm.image
 	exec $(BIN)/pytest -m nightly tests/e2e/vm $(ARGS)
+
+# An emulated daemon needs about 12 CPU seconds to start, so the demo times out on a busy machine.
+test-arm64: wheel ## run the wheel's demo and CNI tests on an emulated arm64 (needs Debian and Linux 6.7)
+	@exec $(BIN)/python -m simulations.testbeds.arm64 dist/*.whl $(ARGS)
 
 # There is no threshold. Tracing slows the code down, so a failed test does not suppress the report.
 coverage: $(VENV)/dev $(VENV)/installed ## report the lines and branches that no test executes
@@ -146,10 +151,13 @@ sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly te
 	      $(MAKE) network-services || true
 	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly --ignore=tests/e2e/vm ;;
 	    vm) $(MAKE) test-vm ;;
+	    arm64) $(MAKE) test-arm64 ;;
 	    fresh) $(MAKE) test-fresh ;;
 	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
 	    coverage) $(MAKE) coverage ;;
-	    *) echo "Unknown part '$$part'. Choose from seeds, tests, vm, fresh, defects, coverage." >&2; exit 1 ;;
+	    *)
+	      echo "Unknown part '$$part'. Choose from seeds, tests, vm, arm64, fresh, defects, coverage." >&2
+	      exit 1 ;;
 	  esac
 	done
 

@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         # Each part takes up to hours, so it gets its own job to stay within GitHub's time limit.
-        part: [seeds, tests, vm, fresh, defects, coverage]
+        part: [seeds, tests, vm, arm64, fresh, defects, coverage]
     uses: ./.github/workflows/privileged.yml
     with:
       # The extra packages are for the tests with QEMU and NetBox.

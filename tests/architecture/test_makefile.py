@@ -63,6 +63,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "test-all",
         "test-fresh",
         "test-vm",
+        "test-arm64",
         "coverage",
         "kubernetes",
         "netbox",

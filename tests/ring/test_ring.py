@@ -82,6 +82,7 @@ def test_owned_by_finds_all_and_only_those(double: Double, peer: Peer, size: int
     assert [run for run in ring if run.owner == peer] == list(ring.owned_by(peer))
 
 
+@pytest.mark.slow
 @given(doubles, doubles, tiny)
 def test_merge_takes_the_greater_at_each_address(one: Double, other: Double, size: int) -> None:
     """A merge takes the greater statement at each address, and makes runs as long as possible."""
@@ -91,6 +92,7 @@ def test_merge_takes_the_greater_at_each_address(one: Double, other: Double, siz
     assert violations(merged.ring) == []
 
 
+@pytest.mark.slow
 @given(doubles, doubles, doubles, tiny)
 def test_merge_is_a_join(one: Double, two: Double, three: Double, size: int) -> None:
     """Merging is commutative, associative and idempotent."""
@@ -102,6 +104,7 @@ def test_merge_is_a_join(one: Double, two: Double, three: Double, size: int) -> 
     assert hash(merge(a, b).ring) == hash(merge(b, a).ring)
 
 
+@pytest.mark.slow
 @given(st.lists(doubles, max_size=5), st.randoms(use_true_random=False), tiny)
 def test_any_order_of_any_repeats_converges(parts: list[Double], rng: object, size: int) -> None:
     """Rings converge in any order of repeated merges, and no statement gets older on the way."""
@@ -119,6 +122,7 @@ def test_any_order_of_any_repeats_converges(parts: list[Double], rng: object, si
     assert straight == other
 
 
+@pytest.mark.slow
 @given(doubles, doubles, tiny)
 def test_what_won_is_enough(one: Double, other: Double, size: int) -> None:
     """Merging only the runs that won gives the same ring."""
@@ -131,6 +135,7 @@ def test_what_won_is_enough(one: Double, other: Double, size: int) -> None:
     )
 
 
+@pytest.mark.slow
 @given(doubles, doubles, tiny)
 def test_merge_reports_exactly_the_runs_that_changed(one: Double, other: Double, size: int) -> None:
     """The old runs without `removed` and with `added` are the new runs."""
@@ -142,6 +147,7 @@ def test_merge_reports_exactly_the_runs_that_changed(one: Double, other: Double,
     assert (len(merged.removed), len(merged.added)) == (len(set(merged.removed)), len(set(merged.added)))
 
 
+@pytest.mark.slow
 @given(doubles, doubles)
 def test_conflicts_are_one_token_with_two_owners(one: Double, other: Double) -> None:
     """A conflict is reported, with both statements, exactly where one token has two owners."""
@@ -157,6 +163,7 @@ def test_conflicts_are_one_token_with_two_owners(one: Double, other: Double) -> 
     )
 
 
+@pytest.mark.slow
 @given(totals, ranges, st.sampled_from(PEERS), tiny)
 def test_grant_moves_exactly_the_range(total: Double, addresses: Range, receiver: Peer, size: int) -> None:
     """A grant moves exactly its range, and all other addresses stay the same."""
@@ -188,6 +195,7 @@ def test_only_owned_addresses_can_be_granted() -> None:
             grant(ring, addresses, A, C)
 
 
+@pytest.mark.slow
 @given(totals, ranges, tiny)
 def test_coalesce_joins_all_it_may_and_ends(total: Double, addresses: Range, size: int) -> None:
     """Coalescing joins all that it may without changing an owner, and a second call does nothing."""
@@ -203,6 +211,7 @@ def test_coalesce_joins_all_it_may_and_ends(total: Double, addresses: Range, siz
     assert len(coalesce(merged, A, addresses)) == 0
 
 
+@pytest.mark.slow
 @given(totals, st.sets(st.sampled_from(PEERS), max_size=2), tiny)
 def test_take_over_moves_everything_of_removed_members(total: Double, removed: set[Peer], size: int) -> None:
     """A takeover moves all addresses of removed members, and other members keep theirs."""
@@ -322,6 +331,7 @@ def test_shrinking_rings_do_not_keep_tiny_chunks() -> None:
     assert len(ring.chunks) <= 4
 
 
+@pytest.mark.slow
 @given(doubles, doubles)
 def test_laying_many_runs_at_once_is_laying_one_after_the_other(double: Double, other: Double) -> None:
     """Overlaying many runs together gives the same ring and changes as overlaying them one by one."""
@@ -352,6 +362,7 @@ def weight(run: Run) -> int:
     return (1 << 63) + run.start * 1000 + run.stop
 
 
+@pytest.mark.slow
 @given(doubles, tiny, ranges, st.integers(0, SPACE))
 def test_runs_are_counted_and_weighed_by_where_they_start(
     double: Double, size: int, addresses: Range, address: int
@@ -374,6 +385,7 @@ def test_there_is_no_run_beyond_the_last() -> None:
         EMPTY.nth(0)
 
 
+@pytest.mark.slow
 @given(doubles, st.lists(ranges), tiny)
 def test_without_leaves_gaps_and_all_else(double: Double, gaps: list[Range], size: int) -> None:
     """`without` leaves gaps and keeps the rest, and reports exactly the runs that were removed and added."""

@@ -62,6 +62,7 @@ def connects(client: str, server: str, address: str, port: int) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", VARIANTS)
 @pytest.mark.parametrize("is_enforcer_first", [True, False])
 def test_denied_connections_stay_denied(segments: Segments, variant: str, *, is_enforcer_first: bool) -> None:

@@ -75,6 +75,7 @@ def test_of_two_overlapping_allocations_only_the_first_is_adopted(local: LocalSt
     assert adopt(local, durable("block", 4, 4), durable("inside", 5)) == ({"block": 4}, ["allocation-lost"])
 
 
+@pytest.mark.slow
 def test_many_inherited_runs_are_joined_in_several_steps(local: LocalState) -> None:
     """Many inherited runs are joined in several short writes, until one run remains."""
     starts = range(0, 4 * RUNS_MAX, 2)

@@ -244,6 +244,7 @@ def test_a_pool_with_an_unknown_kind_can_be_deleted() -> None:
     assert ("odd",) == requested(ChangePool("odd", odd, None), odd).drop
 
 
+@pytest.mark.slow
 def test_the_number_of_pools_and_ranges_is_limited() -> None:
     """The number of pools and ranges is limited, but a cluster above the limit can still change its pools."""
     refused = refusal(ChangePool("n", None, replace(P, name="n", ranges=P.ranges * (RANGES_MAX + 1))))

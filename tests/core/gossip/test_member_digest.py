@@ -60,6 +60,7 @@ RUMOURS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(RUMOURS)
 def test_the_digest_follows_each_change(rumours: list[Rumour]) -> None:
     """After each change, the digest's sums and counts are those of the current members."""

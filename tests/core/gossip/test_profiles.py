@@ -27,6 +27,7 @@ def seen(made: Cluster, of: str, by: str = NAMES) -> set[bytes]:
     return {view.profile for view in views if view.peer.name == of}
 
 
+@pytest.mark.slow
 def test_a_change_is_pushed(made: Cluster) -> None:
     """A changed profile, even an empty one, is pushed without any comparison of fingerprints."""
     made.lose(ProfileSummary, ProfileQuery)
@@ -37,6 +38,7 @@ def test_a_change_is_pushed(made: Cluster) -> None:
         assert {content} == seen(made, "a")
 
 
+@pytest.mark.slow
 def test_lost_pushes_are_pulled(made: Cluster) -> None:
     """A lost push is pulled, because the fingerprint on acks shows the difference."""
     made.lose(ProfileUpdate)
@@ -47,6 +49,7 @@ def test_lost_pushes_are_pulled(made: Cluster) -> None:
     assert ({b"one"}, {b"two"}) == (seen(made, "a"), seen(made, "b"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("content", [None, b"a", b"z"])
 def test_a_restart(made: Cluster, content: bytes | None) -> None:
     """After a restart, the old profile stays until the new process publishes one with a reset version."""
@@ -61,6 +64,7 @@ def test_a_restart(made: Cluster, content: bytes | None) -> None:
     assert {content or b"m"} == seen(made, "a")
 
 
+@pytest.mark.slow
 def test_only_changed_members_are_listed(made: Cluster) -> None:
     """A member list with `after` has only the members that have changed."""
     first = made.answer("a", GetMembers())

@@ -73,6 +73,7 @@ def held(made: Cluster) -> Addresses:
     return {each.key: each.client_addresses for each in made.answer("a", GetAllocations()).allocations}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("adopted", [0, 4, 12, 20])
 def test_a_restarted_heir_finishes(made: Cluster, machines: Addresses, adopted: int) -> None:
     """A restarted heir ends up with all allocations, and with every other inherited address available."""
@@ -86,6 +87,7 @@ def test_a_restarted_heir_finishes(made: Cluster, machines: Addresses, adopted: 
     assert not made.answer("a", GetCheck()).problems
 
 
+@pytest.mark.slow
 def test_only_pods_are_served_during_an_adoption(made: Cluster, machines: Addresses) -> None:
     """During an adoption, pods get no inherited address, and requests for inherited keys wait in order."""
     remove_until(made, 4)

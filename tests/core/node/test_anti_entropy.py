@@ -80,6 +80,7 @@ def move_space(cluster: Cluster) -> None:
         cluster.allocate("a", f"k{index}")
 
 
+@pytest.mark.slow
 def test_lost_pushes_are_repaired(five: Cluster) -> None:
     """If every push is lost, pings show the difference, and soon all nodes know the same."""
     five.drop = says(Ownership)
@@ -127,6 +128,7 @@ def test_a_restarted_node_learns_what_it_missed_before_it_serves(five: Cluster) 
     assert five.ring("e", V4).runs == five.ring("a", V4).runs
 
 
+@pytest.mark.slow
 def test_a_restarted_node_finds_the_only_member_that_runs(five: Cluster) -> None:
     """A restarted node syncs with the only running member and serves, although all its witnesses are gone."""
     for number in range(2000):
@@ -189,6 +191,7 @@ def test_an_isolated_node_goes_on_working(five: Cluster) -> None:
     assert len(fingerprints(five)) == 1
 
 
+@pytest.mark.slow
 def test_a_newcomer_asks_less_often_while_answers_are_slow(five: Cluster, make_pool: MakePool) -> None:
     """A newcomer asks less often while replies are slow, or members would keep sending it the same data."""
     five.drop = says(Synced)
@@ -218,6 +221,7 @@ def test_an_answer_to_an_earlier_process_does_not_count(five: Cluster) -> None:
     assert not five.status("e").ready
 
 
+@pytest.mark.slow
 def test_a_newcomer_never_says_that_its_answer_is_complete(five: Cluster, make_pool: MakePool) -> None:
     """A newcomer shares the cluster's genesis, which is all that it knows, without a `Synced`."""
     five.drop = says(Synced)

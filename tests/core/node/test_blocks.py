@@ -103,6 +103,7 @@ def test_a_block_that_cannot_be_assembled_moves_nothing(three: Any) -> None:
     assert before == [run.owner for run in three.ring("b", V4).runs]
 
 
+@pytest.mark.slow
 def test_an_unreachable_owner_is_named_in_time(three: Any) -> None:
     """A block request fails before its deadline, and names the owner that does not respond."""
     three.cut = {"c"}
@@ -115,6 +116,7 @@ def test_an_unreachable_owner_is_named_in_time(three: Any) -> None:
     assert isinstance(three.answer("a", block("net", 24)), Allocated)
 
 
+@pytest.mark.slow
 def test_a_refused_piece_loses_nothing(three: Any) -> None:
     """If a piece is allocated after the survey, assembly ends, and the other pieces are free."""
     taken: list[int] = []
@@ -134,6 +136,7 @@ def test_a_refused_piece_loses_nothing(three: Any) -> None:
     assert free_everywhere(three) == 255
 
 
+@pytest.mark.slow
 def test_a_late_grant_loses_nothing(three: Any) -> None:
     """A piece that is granted after assembly has ended is free at its receiver."""
     three.drop = lambda name, send: (
@@ -150,6 +153,7 @@ def test_a_late_grant_loses_nothing(three: Any) -> None:
     assert not sum(three.status(name).outgoing for name in "abc")
 
 
+@pytest.mark.slow
 def test_a_crash_half_way_loses_nothing(three: Any) -> None:
     """A daemon that crashes during assembly keeps its pieces, and can assemble the block later."""
     three.drop = lambda name, send: name == "a" and send.target.host == "c" and says(send, PieceRequest)
@@ -183,6 +187,7 @@ def test_of_competing_daemons_one_gets_the_block(
     assert {Reason.EXHAUSTED} == {refusal.reason for refusal in refusals}
 
 
+@pytest.mark.slow
 def test_a_cancelled_request_leaves_its_pieces_free(three: Any) -> None:
     """If the client disconnects before the block is complete, the collected pieces are free."""
     three.drop = lambda name, send: name == "a" and send.target.host == "c" and says(send, PieceRequest)
@@ -202,6 +207,7 @@ def half_way(three: Any, wait_s: float = 30.0) -> int:
     return number
 
 
+@pytest.mark.slow
 def test_a_pool_may_grow_during_assembly(three: Any, make_pool: MakePool) -> None:
     """If the pool grows during assembly, no address is lost or duplicated, and the assembly restarts."""
     number = half_way(three)
@@ -230,6 +236,7 @@ def test_a_pool_may_be_deleted_during_assembly(three: Any, make_pool: MakePool) 
     assert all(three.status(name).pools == () for name in "abc")
 
 
+@pytest.mark.slow
 def test_a_pool_may_be_replaced_during_assembly(three: Any, make_pool: MakePool) -> None:
     """If the pool is replaced during assembly, the pieces belong to the new pool, and none is lost."""
     number = half_way(three)
@@ -242,6 +249,7 @@ def test_a_pool_may_be_replaced_during_assembly(three: Any, make_pool: MakePool)
     assert range_of(three.allocate("b", "all", block("all", 24))).size == 256
 
 
+@pytest.mark.slow
 def test_a_pool_may_shrink_during_assembly(three: Any, make_pool: MakePool) -> None:
     """If the pool shrinks during assembly, no client gets addresses that the pool has lost."""
     number = half_way(three)
@@ -256,6 +264,7 @@ def test_a_pool_may_shrink_during_assembly(three: Any, make_pool: MakePool) -> N
     assert Range(NET + 128, NET + 256) == range_of(three.allocate("b", "net", block("net", 25)))
 
 
+@pytest.mark.slow
 def test_the_addresses_of_a_removed_daemon_are_collected(three: Any) -> None:
     """A removed daemon's addresses are collected from their new owners, and none goes back to it."""
     number = half_way(three, wait_s=20.0)
@@ -269,6 +278,7 @@ def test_the_addresses_of_a_removed_daemon_are_collected(three: Any) -> None:
     assert range_of(three.allocate("b", "net", block("net", 24, 20.0))).size == 256
 
 
+@pytest.mark.slow
 def test_a_newcomer_collects_pieces_once_admitted(three: Any) -> None:
     """A newcomer collects pieces only once it is admitted, because until then it may own nothing."""
     three.drop = lambda name, send: name == "d" and says(send, AdmissionRequest)
@@ -282,6 +292,7 @@ def test_a_newcomer_collects_pieces_once_admitted(three: Any) -> None:
     assert isinstance(three.responses[number], Allocated)
 
 
+@pytest.mark.slow
 def test_many_owners_are_asked_in_parallel(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Twelve owners of small shares are each surveyed once, in parallel. Pieces are collected one by one."""
     made = cluster()
@@ -297,6 +308,7 @@ def test_many_owners_are_asked_in_parallel(cluster: MakeCluster, make_pool: Make
     assert sum(says(send, PieceRequest) for send in sent) <= 11
 
 
+@pytest.mark.slow
 def test_the_ring_is_small_again_after_a_block_is_released(three: Any) -> None:
     """After a block is released, defragmentation joins its pieces, and the ring is small again."""
     three.allocate("a", "net", block("net", 25))

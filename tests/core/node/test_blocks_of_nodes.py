@@ -63,6 +63,7 @@ def free_of_problems(cluster: Cluster, names: str) -> bool:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_seeds_take_the_lowest_blocks_in_order(cluster: MakeCluster, seed: int) -> None:
     """Each seed gets one block, in the order of names, although their first shares differ."""
@@ -79,6 +80,7 @@ def test_seeds_take_the_lowest_blocks_in_order(cluster: MakeCluster, seed: int) 
     assert free_of_problems(made, "abc")
 
 
+@pytest.mark.slow
 def test_a_newcomer_takes_the_next_block(cluster: MakeCluster) -> None:
     """A newcomer gets the lowest free block. If there is none, its clients get the reason."""
     made = formed(cluster, "abc", SMALL)
@@ -95,6 +97,7 @@ def test_a_newcomer_takes_the_next_block(cluster: MakeCluster) -> None:
     assert "no /24 left for this node" in refusal.detail
 
 
+@pytest.mark.slow
 def test_a_node_allocates_only_from_its_block(cluster: MakeCluster) -> None:
     """A node allocates only from its block, all of it except the network, gateway and broadcast addresses."""
     made = formed(cluster, "abc", SMALL)
@@ -156,6 +159,7 @@ def test_a_block_is_kept(cluster: MakeCluster) -> None:
         assert expected == blocks(made, "c")[name]
 
 
+@pytest.mark.slow
 def test_a_block_survives_a_loss_of_power(cluster: MakeCluster) -> None:
     """A block is on disk before others hear of it, so the node keeps its identity."""
     made = formed(cluster, "abc", SMALL)
@@ -190,6 +194,7 @@ def test_a_removed_node_gets_its_block_again(cluster: MakeCluster) -> None:
     assert free_of_problems(made, "bcd")
 
 
+@pytest.mark.slow
 def test_a_new_pool_is_divided(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Each node gets a block of a pool that is created later, or gets `per_node` later."""
     made = formed(cluster, "abc", make_pool("p", "10.0.0.0/24"))
@@ -220,6 +225,7 @@ def test_nodes_take_other_blocks_when_a_range_is_removed(cluster: MakeCluster) -
     assert "10.244." in format_address(Family.V4, made.allocate("b", "k").addresses[0].range.start)
 
 
+@pytest.mark.slow
 def test_an_isolated_node_takes_a_block_of_its_own_share(cluster: MakeCluster) -> None:
     """An isolated node takes a block from its own share, so that its pods start without the other nodes."""
     large = divided(["10.244.0.0/16"], 24)
@@ -355,6 +361,7 @@ def test_a_node_replaces_a_block_that_becomes_excluded(cluster: MakeCluster) -> 
     assert isinstance(made.answer("b", Allocate("k")), Allocated)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_removed_node_gets_its_durable_keys_back_with_its_block(cluster: MakeCluster, seed: int) -> None:
     """A removed node waits for its block, because the heir withholds it until the durable keys are back."""
@@ -376,6 +383,7 @@ def test_a_removed_node_gets_its_durable_keys_back_with_its_block(cluster: MakeC
     assert free_of_problems(made, "bcd")
 
 
+@pytest.mark.slow
 def test_an_heir_does_not_take_a_block_with_inherited_keys(cluster: MakeCluster) -> None:
     """
     An heir does not claim a block with inherited keys, so the block waits for the removed node.
@@ -401,6 +409,7 @@ def test_an_heir_does_not_take_a_block_with_inherited_keys(cluster: MakeCluster)
     assert old == made.allocate("b", "vm", request).addresses
 
 
+@pytest.mark.slow
 def test_a_held_block_waits_for_its_node(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Other nodes avoid a block that is held for a node until the hold ends, even if settings change."""
     made = formed(cluster, "ab", make_pool("p", "10.0.0.0/24"))

@@ -48,6 +48,7 @@ def given(world: Cluster, *names: str) -> list[int]:
     return [answer.allocation.addresses[0].range.start for answer in answers if isinstance(answer, Allocated)]
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_running_daemon_does_not_serve(world: Cluster) -> None:
     """A copy of a running daemon takes a new identity and waits for the name. The original keeps serving."""
     identity = world.hosts["a"].peer

@@ -56,6 +56,7 @@ def test_requests_at_the_same_time_get_one_allocation(named: Cluster) -> None:
         assert [answer.node for answer in answers].count(None) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_two_daemons_do_not_take_a_key_from_each_other(
     cluster: MakeCluster, make_pool: MakePool, seed: int
@@ -103,6 +104,7 @@ def test_a_late_answer_does_not_answer_a_later_client(named: Cluster, later_s: f
     assert named.responses[number].allocation.client_addresses != first.client_addresses
 
 
+@pytest.mark.slow
 def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: Cluster) -> None:
     """A removed daemon that returns with its disk gets a key's name back, but not its reused address."""
     first = named.allocate("c", "vip", Allocate("vip", cluster_wide=True))
@@ -145,6 +147,7 @@ def test_a_released_key_can_be_used_elsewhere(named: Cluster) -> None:
     assert answer.node is None
 
 
+@pytest.mark.slow
 def test_it_is_refused_while_its_daemon_is_away(named: Cluster) -> None:
     """A key is rejected until its unreachable daemon is removed, because it may be in use there."""
     ask(named, "c")

@@ -78,6 +78,7 @@ def contested(three: Cluster) -> tuple[Any, int]:
     return three, address
 
 
+@pytest.mark.slow
 def test_a_token_with_two_owners_leaves_one_owner(contested: tuple[Any, int]) -> None:
     """
     If one token has two owners, all members choose the same owner.
@@ -140,6 +141,7 @@ def test_an_address_in_use_comes_back_to_its_users_daemon(three: Cluster) -> Non
     claim(three, "b", "mine", address)
 
 
+@pytest.mark.slow
 def test_a_returning_daemon_that_is_not_admitted_loses_no_address(three: Cluster) -> None:
     """A returning daemon keeps its pods' addresses in a full pool, and owns them once it is admitted."""
     address = three.ring("c", V4).runs[-1].stop - 8
@@ -168,6 +170,7 @@ def test_a_returning_daemon_that_is_not_admitted_loses_no_address(three: Cluster
     assert conflicts(three, "c") == Conflicts((), (), ())
 
 
+@pytest.mark.slow
 def test_a_loan_follows_its_address_when_the_owner_leaves(three: Cluster) -> None:
     """The user's daemon is down and cannot tell the new owner, but its pod may still be running."""
     address = next(run.start + 8 for run in three.ring("a", V4).runs if run.owner.name == "b")
@@ -211,6 +214,7 @@ def test_a_removal_gives_an_address_to_its_user(three: Cluster) -> None:
     assert conflicts(three, "a") == Conflicts((), (), ())
 
 
+@pytest.mark.slow
 def test_loans_of_an_earlier_release_last_for_a_while(three: Cluster) -> None:
     """After an upgrade, an old loan record reserves the address until the key's daemon has asked for it."""
     address = three.ring("b", V4).runs[-1].stop - 8

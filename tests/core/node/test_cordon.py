@@ -63,6 +63,7 @@ def test_only_allocations_stay(made: Cluster) -> None:
     assert durable == made.allocate("a", "machine")
 
 
+@pytest.mark.slow
 def test_the_only_node_without_a_cordon_may_fail(made: Cluster) -> None:
     """
     The only uncordoned node may fail.
@@ -88,6 +89,7 @@ def test_the_only_node_without_a_cordon_may_fail(made: Cluster) -> None:
     assert had.addresses == made.allocate("b", "pod", Allocate("pod", name="db", sticky=True)).addresses
 
 
+@pytest.mark.slow
 def test_the_reserve_goes_when_the_end_of_the_host_is_announced(made: Cluster) -> None:
     """The reserve is transferred when the host's deletion is announced, even long after the cordon."""
     made.answer("a", SetCordoned(cordoned=True, may_stay=True))
@@ -98,6 +100,7 @@ def test_the_reserve_goes_when_the_end_of_the_host_is_announced(made: Cluster) -
     assert 0 == _owned(made, "a")
 
 
+@pytest.mark.slow
 def test_a_cordoned_daemon_serves_and_refills_after_the_cordon(made: Cluster) -> None:
     """A cordoned daemon requests addresses for a DaemonSet pod, and returns the rest of what it gets."""
     _cordon(made, "a")
@@ -110,6 +113,7 @@ def test_a_cordoned_daemon_serves_and_refills_after_the_cordon(made: Cluster) ->
     made.allocate("a", "pod")
 
 
+@pytest.mark.slow
 def test_a_sticky_name_outlives_its_host(made: Cluster) -> None:
     """A sticky name stays while its pod runs, then moves, and needs neither its old host nor a removal."""
     first = made.allocate("a", "pod-1", Allocate("pod-1", sticky=True, sticky_name="db-0"))
@@ -124,6 +128,7 @@ def test_a_sticky_name_outlives_its_host(made: Cluster) -> None:
     assert first.addresses == second.addresses
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_late", [False, True])
 def test_a_released_address_goes_on_cooling(made: Cluster, *, is_late: bool) -> None:
     """A transferred address keeps cooling, even if the receiver hears of it by gossip before the grant."""
@@ -158,6 +163,7 @@ def test_if_all_are_cordoned_each_keeps_its_addresses(made: Cluster) -> None:
     assert 1024 == _owned(made, "b")
 
 
+@pytest.mark.slow
 def test_a_daemon_that_leaves_gives_nothing_to_a_cordoned_one(made: Cluster) -> None:
     """A leaving daemon transfers nothing to a cordoned one, where durable allocations would soon be lost."""
     made.allocate("a", "machine", Allocate("machine", durable=True))
@@ -185,6 +191,7 @@ def test_the_gaps_between_many_pods_stay_until_the_pods_go(made: Cluster) -> Non
     assert 3 == _owned(made, "a")
 
 
+@pytest.mark.slow
 def test_a_node_keeps_its_block(cluster: MakeCluster) -> None:
     """
     A cordoned node keeps its block, where its bridge has an address.

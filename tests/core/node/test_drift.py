@@ -66,6 +66,7 @@ def whole(cluster: Cluster) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_an_idle_cluster_has_a_small_ring(torn: Any) -> None:
     """After the cooldowns there are at most two runs for each member, and no timer for transfers."""
     torn.run(QUIET_S)
@@ -76,6 +77,7 @@ def test_an_idle_cluster_has_a_small_ring(torn: Any) -> None:
         assert all(part.wake_at == math.inf for part in manager._timed if part is not manager.replicator)
 
 
+@pytest.mark.slow
 def test_addresses_in_use_stay(torn: Any) -> None:
     """Addresses in use stay with their owner, each in at most one extra run, and the rest is joined."""
     theirs = [run.start for run in torn.ring("a", V4).runs if run.owner.name != "a"]
@@ -89,6 +91,7 @@ def test_addresses_in_use_stay(torn: Any) -> None:
     assert {run.owner.name for run in held} == {"a"}
 
 
+@pytest.mark.slow
 def test_excluded_addresses_do_not_stop_defragmenting(cluster: MakeCluster) -> None:
     """Excluded addresses are transferred together with the ranges around them."""
     aside = tuple(Range(at, at + 1) for at in range(0, 64, 8))
@@ -106,6 +109,7 @@ def test_excluded_addresses_do_not_stop_defragmenting(cluster: MakeCluster) -> N
     assert not any(their.start >= 32 for their in theirs), "b keeps what it cannot use"
 
 
+@pytest.mark.slow
 def test_no_daemon_gives_its_last_free_address(torn: Any) -> None:
     """Defragmentation leaves some free addresses at each daemon that had any."""
     torn.run(6)
@@ -118,6 +122,7 @@ def test_no_daemon_gives_its_last_free_address(torn: Any) -> None:
         assert isinstance(torn.responses[number], Allocated), "it had to ask somebody"
 
 
+@pytest.mark.slow
 def test_a_crash_before_the_grant_is_sent_loses_nothing(torn: Any) -> None:
     """If the owner crashes between storing and sending a grant, it sends the grant after its restart."""
     torn.drop = lambda _name, send: gives(send)
@@ -137,6 +142,7 @@ def test_a_crash_before_the_grant_is_sent_loses_nothing(torn: Any) -> None:
     assert len(torn.ring("a", V4).runs) <= 6
 
 
+@pytest.mark.slow
 def test_islands_between_dead_members_stay(torn: Any) -> None:
     """Islands between dead members stay until the owner of an adjacent range is back."""
     torn.crash("b")
@@ -219,6 +225,7 @@ def test_the_ring_does_not_grow_with_history(cluster: MakeCluster, make_pool: Ma
     assert len(made.ring("a", V4).runs) <= 2 * 3 + 2 * len(held[:3])
 
 
+@pytest.mark.slow
 def test_a_pod_that_waits_for_a_dead_node_stops_no_defragmenting(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:

@@ -9,6 +9,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release, Released
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "salvaged", "release"),
     [

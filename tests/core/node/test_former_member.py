@@ -44,6 +44,7 @@ def leave(world: Cluster, name: str) -> None:
     pytest.fail(f"{world.answer(name, GetLeaveProgress())}")
 
 
+@pytest.mark.slow
 def test_a_restart_after_leaving_does_not_join(four: Cluster) -> None:
     """However often a supervisor restarts the daemon, the others see one member that has left."""
     leave(four, "d")
@@ -58,6 +59,7 @@ def test_a_restart_after_leaving_does_not_join(four: Cluster) -> None:
     assert "weaveipam join" in four.status("d").why_not_ready
 
 
+@pytest.mark.slow
 def test_later_decisions_do_not_wait_for_a_former_member(four: Cluster) -> None:
     """The other members automatically drop a former member from all rosters, so no decision waits for it."""
     leave(four, "d")
@@ -69,6 +71,7 @@ def test_later_decisions_do_not_wait_for_a_former_member(four: Cluster) -> None:
     assert {"a", "b", "c"} >= {peer.name for peer in view.electors}
 
 
+@pytest.mark.slow
 def test_clients_of_a_former_member_get_the_command_that_helps(four: Cluster) -> None:
     """A former member rejects allocations with the command to join again, but releases succeed."""
     leave(four, "d")
@@ -83,6 +86,7 @@ def test_clients_of_a_former_member_get_the_command_that_helps(four: Cluster) ->
     assert isinstance(four.answer("d", GetKeyring()), Keyring)
 
 
+@pytest.mark.slow
 def test_it_joins_again_on_command(four: Cluster) -> None:
     """After `weaveipam join`, a former member is an ordinary member again, also across restarts."""
     leave(four, "d")
@@ -100,6 +104,7 @@ def test_it_joins_again_on_command(four: Cluster) -> None:
     assert 4 == four.status("d").members_alive
 
 
+@pytest.mark.slow
 def test_a_member_may_be_asked_to_join(four: Cluster) -> None:
     """Asking a member to join returns its status, and changes nothing."""
     before = dict(four.hosts["d"].disk)
@@ -108,6 +113,7 @@ def test_a_member_may_be_asked_to_join(four: Cluster) -> None:
     assert before == four.hosts["d"].disk
 
 
+@pytest.mark.slow
 def test_a_leaving_daemon_does_not_join(four: Cluster) -> None:
     """A leaving daemon that is asked to join continues to leave, and its status shows that."""
     four.answer("d", Leave())
@@ -116,6 +122,7 @@ def test_a_leaving_daemon_does_not_join(four: Cluster) -> None:
     leave(four, "d")
 
 
+@pytest.mark.slow
 def test_without_a_supervisor_a_start_joins_again(four: Cluster) -> None:
     """Without a supervisor, a start joins the cluster again, because only an operator starts the daemon."""
     leave(four, "d")
@@ -126,6 +133,7 @@ def test_without_a_supervisor_a_start_joins_again(four: Cluster) -> None:
     assert four.status("d").ready
 
 
+@pytest.mark.slow
 def test_a_store_of_an_earlier_release_that_joined_is_a_members(four: Cluster) -> None:
     """
     A store with which an earlier release has joined counts as a member's.

@@ -47,6 +47,7 @@ def test_the_expected_number_forms_one_cluster(cluster: MakeCluster, make_pool: 
     assert all(pool.owned >= 256 // count - 16 for name in names for pool in made.status(name).pools)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.1, 0.4])
 @pytest.mark.parametrize("seed", range(5))
 def test_forms_under_loss(cluster: MakeCluster, make_pool: MakePool, seed: int, loss: float) -> None:
@@ -151,6 +152,7 @@ def test_a_daemon_with_a_vote_of_an_earlier_release_only_joins(
     assert all(made.status(name).ready for name in "abc")
 
 
+@pytest.mark.slow
 def test_a_daemon_without_its_disk_does_not_vote_again(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A daemon that lost its disk forms no second cluster with a daemon that knew it, and reports why."""
     made = cluster()
@@ -187,6 +189,7 @@ def test_a_daemon_without_its_disk_does_not_vote_again(cluster: MakeCluster, mak
     assert 1 == len(ids(made))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("init", [{"seeds": "a,b,c"}, {"consensus": 3}])
 @pytest.mark.parametrize("lost", "abc")
 def test_a_daemon_without_its_disk_does_not_form_alone(
@@ -400,6 +403,7 @@ def test_a_daemon_that_its_cluster_refuses_forms_no_other(
     assert not made.status(refused).ready
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alone_s", [0.01, 3.0])
 def test_a_founder_with_an_old_disk_finds_the_others(
     cluster: MakeCluster, make_pool: MakePool, alone_s: float

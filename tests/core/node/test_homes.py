@@ -65,6 +65,7 @@ def test_a_requested_subnet_becomes_a_home_range(pods: Any) -> None:
     assert not isinstance(pods.answer("a", pod("one-more")), Allocated)
 
 
+@pytest.mark.slow
 def test_addresses_in_use_follow_after_their_release(pods: Any) -> None:
     """Home range addresses in use elsewhere stay with their owner, and are transferred after release."""
     pods.allocate("c", "other", pod("other", Range(SUBNET.start + 7, SUBNET.start + 8)))
@@ -110,6 +111,7 @@ def test_other_requests_take_a_home_range_last(cluster: MakeCluster, make_pool: 
     assert owned(made, "a", home) == 62
 
 
+@pytest.mark.slow
 def test_a_pool_of_one_host_is_at_this_host(pods: Any, make_pool: MakePool) -> None:
     """A pool that selects one host is transferred to it entirely, when it is created or the host joins."""
     labelled(pods, "abc")
@@ -127,6 +129,7 @@ def test_a_pool_of_one_host_is_at_this_host(pods: Any, make_pool: MakePool) -> N
     assert owned(pods, "d", parse_cidr("10.9.1.0/24")[1]) == 256
 
 
+@pytest.mark.slow
 def test_after_a_removal_a_home_range_comes_from_the_new_owners(pods: Any) -> None:
     """After a removal, a node gets the removed owner's part of its home range from the new owners."""
     pods.crash("c")
@@ -140,6 +143,7 @@ def test_after_a_removal_a_home_range_comes_from_the_new_owners(pods: Any) -> No
     pods.allocate("a", "k", pod("k"))
 
 
+@pytest.mark.slow
 def test_a_leaving_daemon_transfers_its_home_ranges(pods: Any) -> None:
     """A leaving daemon transfers its home ranges to other daemons with the rest of its addresses."""
     pods.allocate("a", "k", pod("k"))

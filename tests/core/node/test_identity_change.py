@@ -87,6 +87,7 @@ def test_lost_statements_cause_a_new_identity(world: Cluster) -> None:
     assert all(world.ring(name, V4) == world.ring("a", V4) for name in NAMES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durable", [False, True])
 def test_a_lost_allocation_causes_a_new_identity(world: Cluster, durable: bool) -> None:
     """A daemon whose disk lost only an allocation takes a new identity, and no other key gets the address."""
@@ -103,6 +104,7 @@ def test_a_lost_allocation_causes_a_new_identity(world: Cluster, durable: bool) 
     assert given.addresses[0].range.start not in addresses
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a", "d"], ids=["seed", "newcomer"])
 def test_a_disk_from_before_its_daemon_joined(world: Cluster, name: str) -> None:
     """No address is allocated twice with a disk that has only the identity, like an image made too early."""
@@ -122,6 +124,7 @@ def test_a_disk_from_before_its_daemon_joined(world: Cluster, name: str) -> None
     assert before.isdisjoint(after)
 
 
+@pytest.mark.slow
 def test_waiting_requests_are_refused_as_not_ready(world: Cluster) -> None:
     """An identity change rejects waiting requests as not ready, and the next identity serves later ones."""
     world.allocate("a", "before")
@@ -140,6 +143,7 @@ def test_waiting_requests_are_refused_as_not_ready(world: Cluster) -> None:
     assert "before" in {allocation.key for allocation in world.answer("a", GetAllocations()).allocations}
 
 
+@pytest.mark.slow
 def test_an_old_disk_does_not_revive_an_old_identity(world: Cluster) -> None:
     """A daemon with an old disk takes an identity that is later than all its previous identities."""
     first = saved(world, "a")
@@ -171,6 +175,7 @@ def test_a_normal_restart_keeps_the_identity(world: Cluster) -> None:
     assert world.events("a").isdisjoint({"next-life", "serving-alone", "clone"})
 
 
+@pytest.mark.slow
 def test_a_daemon_that_served_alone_learns_later_that_its_disk_is_old(world: Cluster) -> None:
     """A daemon that served alone learns from the first witness that it reaches that its disk is old."""
     world.allocate("a", "before")
@@ -201,6 +206,7 @@ def test_the_wait_before_serving_alone_is_shown(world: Cluster) -> None:
     assert "starts serving in 1.5 s" in world.status("a").why_not_ready
 
 
+@pytest.mark.slow
 def test_a_seed_with_an_empty_store_that_served_alone_learns_it_later(world: Cluster) -> None:
     """
     A seed that served alone with an empty store learns later that it has lost its disk.
@@ -226,6 +232,7 @@ def test_a_seed_with_an_empty_store_that_served_alone_learns_it_later(world: Clu
     assert world.status("a").ready
 
 
+@pytest.mark.slow
 def test_a_restored_daemon_survives_the_grant_of_a_name_that_its_disk_still_owns(three: Cluster) -> None:
     """The grant can arrive before any witness has revealed the rollback."""
     three.allocate("c", "", Allocate("other", sticky=True))

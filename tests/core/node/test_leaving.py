@@ -219,6 +219,7 @@ def test_the_only_daemon_cannot_leave(cluster: MakeCluster, make_pool: MakePool)
     assert "no other member" in one.answer("a", GetLeaveProgress()).why
 
 
+@pytest.mark.slow
 def test_an_isolated_daemon_waits_to_leave(three: Cluster) -> None:
     """An isolated daemon reports that it is waiting, and leaves when it can reach the others again."""
     three.cut = {"a"}
@@ -307,6 +308,7 @@ def test_an_elector_waits_until_others_are_chosen(cluster: MakeCluster, make_poo
     assert ["ready"] * 4 == [it.status(name).state for name in "abcd"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("away", [True, False], ids=["down", "apart"])
 def test_electors_can_leave_one_after_the_other(
     cluster: MakeCluster, make_pool: MakePool, away: bool
@@ -349,6 +351,7 @@ def test_two_daemons_can_leave_together(three: Cluster) -> None:
     assert holders(three, "c").keys() == {"ka", "kb"}
 
 
+@pytest.mark.slow
 def test_the_last_two_wait_for_each_other(three: Cluster) -> None:
     """If all daemons leave, the last ones wait until one of them is told to stay, and say why."""
     for name in "abc":
@@ -475,6 +478,7 @@ def test_a_transferred_key_that_exists_is_renamed(three: Cluster) -> None:
         assert answer.allocation.addresses[0].range.start == addresses[0]
 
 
+@pytest.mark.slow
 def test_cooldowns_are_transferred(three: Cluster) -> None:
     """Addresses that were released just before leaving cool down at the receiver for the full time."""
     given = durable(three, "a", "k")[0]
@@ -531,6 +535,7 @@ def names_owner(send: Send, name: str) -> bool:
     return any(run.owner.name == name for run in runs)
 
 
+@pytest.mark.slow
 def test_a_leaver_waits_for_grants_to_it(three: Cluster) -> None:
     """A leaving daemon waits for grants that it has not heard of yet, even if their donor restarts."""
     theirs = next(run for run in three.ring("a", V4).runs if run.owner.name == "b")
@@ -643,6 +648,7 @@ def no_two_own(world: Cluster) -> None:
                 owned[address] = name
 
 
+@pytest.mark.slow
 def test_a_leaver_transfers_an_address_to_its_user(three: Cluster) -> None:
     """A leaving daemon transfers an address to the daemon that uses it, so no other key gets it."""
     held = durable(three, "c", "dns")[0]
@@ -716,6 +722,7 @@ def test_late_messages_of_an_earlier_attempt_are_ignored(three: Cluster) -> None
     assert {leaver: 2} == node._local.departing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_an_unsent_key_returns_with_its_daemon(seed: int, cluster: MakeCluster, make_pool: MakePool) -> None:
     """A daemon that was removed while leaving returns with its unsent key, at another owner's address."""

@@ -102,6 +102,7 @@ def test_decisions_do_not_wait_for_a_daemon_that_has_left(three: Cluster, make_p
     assert {"b"} == {run.owner.name for run in three.ring("b", V4).runs}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("used", [False, True])
 def test_the_next_identity_reports_that_the_last_one_has_left(three: Cluster, *, used: bool) -> None:
     """The next identity reports that the last one has left, so a quick restart needs no manual removal."""
@@ -237,6 +238,7 @@ def test_a_removed_leaver_keeps_allocations_that_did_not_arrive(three: Cluster) 
     assert run.owner.name == "a"
 
 
+@pytest.mark.slow
 def test_a_removed_receiver_does_not_stop_the_leaver(three: Cluster) -> None:
     """A removed receiver's open grants return to the leaving daemon, which transfers or releases them."""
     given = {f"k{n}": durable(three, "a", f"k{n}") for n in range(12)}
@@ -259,6 +261,7 @@ def test_a_removed_receiver_does_not_stop_the_leaver(three: Cluster) -> None:
     assert keys(three, "b") == dict.fromkeys(given, "b")
 
 
+@pytest.mark.slow
 def test_a_daemon_that_left_while_the_first_elector_was_away_is_removed(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
@@ -280,6 +283,7 @@ def test_a_daemon_that_left_while_the_first_elector_was_away_is_removed(
     assert isinstance(changed, PoolChanged)
 
 
+@pytest.mark.slow
 def test_keys_that_a_receiver_passed_on_do_not_return(cluster: MakeCluster, make_pool: MakePool) -> None:
     """
     Keys that a receiver has passed on do not return to a leaving daemon that missed their acknowledgement.

@@ -44,6 +44,7 @@ def losses(it: Cluster) -> list[tuple[str, str]]:
     return sorted((name, told.subject) for name, told in it.notifications if isinstance(told, Loss))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_records", [False, True])
 def test_scaling_down_is_no_loss(*, has_records: bool) -> None:
     """No loss is reported when nodes vanish one after the other, even after the others have restarted."""
@@ -67,6 +68,7 @@ def test_lost_electors_with_only_pods_are_no_loss(seeds: str, joiners: str, lost
     assert losses(it) == []
 
 
+@pytest.mark.slow
 def test_lost_electors_are_reported_once_if_the_cluster_has_records() -> None:
     """Lost electors are reported once if the cluster has records, and not again after a restart or a join."""
     it = formed("abc")
@@ -92,6 +94,7 @@ def test_the_only_elector_is_lost_while_its_standby_is_down() -> None:
     assert losses(it) == [("b", f"a ({WITH_ELECTORS})")]
 
 
+@pytest.mark.slow
 def test_a_leave_is_no_loss() -> None:
     """A leave is not reported as a loss, because the daemon hands over its addresses."""
     it = formed("abc")
@@ -103,6 +106,7 @@ def test_a_leave_is_no_loss() -> None:
     assert losses(it) == []
 
 
+@pytest.mark.slow
 def test_a_removal_before_replication_began_is_reported() -> None:
     """A removal is reported while decisions need all members, because electors then store no records."""
     it = formed("abc")
@@ -113,6 +117,7 @@ def test_a_removal_before_replication_began_is_reported() -> None:
     assert losses(it) == [(name, "c (removed before the cluster began to replicate)") for name in "ab"]
 
 
+@pytest.mark.slow
 def test_a_removal_is_reported_if_it_is_the_first_input_after_a_restart() -> None:
     """
     A removal is reported even if it is the first input after a restart.
@@ -139,6 +144,7 @@ def test_a_removal_is_reported_if_it_is_the_first_input_after_a_restart() -> Non
     assert Notify(Loss("records-may-be-lost", "c (removed before the cluster began to replicate)")) in effects
 
 
+@pytest.mark.slow
 def test_a_stateful_pod_that_moves_after_a_removal_is_no_loss() -> None:
     """A stateful pod that moves after a removal is no loss, because its name keeps the address."""
     it = formed("abc")

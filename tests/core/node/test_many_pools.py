@@ -105,6 +105,7 @@ def test_costs_do_not_grow_with_the_pools() -> None:
     assert [] == [name for name, (_, sent) in many.items() if sent > 2 * few[name][1] + ping_bytes]
 
 
+@pytest.mark.slow
 def test_a_large_configuration_goes_only_to_a_member_that_stays_behind() -> None:
     """A large configuration is sent to a member that was down, but not in reply to a late message."""
     cluster = crowded(2 * EAGER_SHARE_POOLS_MAX)

@@ -32,6 +32,7 @@ def places(world: Cluster, of: str, seen_by: str) -> set[str]:
     return {world.hosts[at].node._gossip.members.get(of).endpoint.host for at in seen_by}
 
 
+@pytest.mark.slow
 def test_peers_learn_a_new_endpoint(world: Cluster) -> None:
     """Peers accept a daemon's new endpoint once the old one does not respond, and it keeps its identity."""
     identity = world.hosts["a"].peer
@@ -62,6 +63,7 @@ def test_the_last_endpoint_counts(world: Cluster) -> None:
     assert world.events().isdisjoint({"next-life", "clone", "name-in-use"})
 
 
+@pytest.mark.slow
 def test_two_daemons_can_swap_addresses(world: Cluster) -> None:
     """Two daemons can swap addresses, and neither counts as a copy of the other."""
     first, second = world.hosts.pop("a"), world.hosts.pop("b")

@@ -174,6 +174,7 @@ async def test_the_old_host_can_go_after_a_move(nodes: Nodes) -> None:
     assert address == await nodes.add("c", THIRD)
 
 
+@pytest.mark.slow
 async def test_a_source_that_is_unreachable_is_waited_for(nodes: Nodes) -> None:
     """While the source is unreachable, the target gets no other address, and the runtime keeps retrying."""
     address = await nodes.add("a", SOURCE)

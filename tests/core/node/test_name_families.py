@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ring.address import Family
 from support.cluster import MakeCluster
 from weaveipam.config.pools import parse_pool
@@ -13,6 +15,7 @@ DUAL = parse_pool({"name": "pods", "ranges": ["10.1.0.0/24", "fd00::/120"]})
 DRAINING = parse_pool({"name": "pods", "ranges": ["10.1.0.0/24", "fd00::/120"], "reserve": ["fd00::/120"]})
 
 
+@pytest.mark.slow
 def test_a_sticky_pod_follows_an_added_and_a_removed_family(cluster: MakeCluster) -> None:
     """
     A recreated sticky pod follows its pool's families, and keeps its IPv4 address on any node.

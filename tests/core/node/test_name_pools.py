@@ -79,6 +79,7 @@ def test_the_refusal_says_that_a_decision_is_missing(three: Cluster) -> None:
     assert isinstance(three.answer("a", sticky("db")), Allocated)
 
 
+@pytest.mark.slow
 def test_no_answer_shows_it(three: Cluster) -> None:
     """No response shows the automatic name pool, not even in the counts of unreachable addresses."""
     for name in "abc":

@@ -113,6 +113,7 @@ def test_a_name_has_one_user(three: Cluster, node: str) -> None:
     assert "name db-0 is in use" in refusal.detail
 
 
+@pytest.mark.slow
 def test_a_name_at_an_isolated_node_waits(three: Cluster) -> None:
     """A request for an isolated node's name fails, naming that node, unless the partition ends in time."""
     first = given(three, "a", sticky("pod-1"))
@@ -133,6 +134,7 @@ def test_a_name_at_an_isolated_node_waits(three: Cluster) -> None:
     assert [("b", first)] == used(three, "pod-2")
 
 
+@pytest.mark.slow
 def test_a_name_waits_for_its_grant(three: Cluster) -> None:
     """A node that owns the address of a name by gossip waits for the allocation that comes with the grant."""
     first = given(three, "a", sticky("pod-1"))
@@ -198,6 +200,7 @@ def test_check_finds_nothing_wrong_while_a_name_moves(three: Cluster) -> None:
     assert Check(()) == three.answer("b", GetCheck())
 
 
+@pytest.mark.slow
 def test_each_daemon_keeps_free_name_addresses(three: Cluster) -> None:
     """Defragmentation leaves free name addresses at each daemon, because each needs some for new names."""
     three.run(60)
@@ -223,6 +226,7 @@ def test_a_name_does_not_move_out_of_reach_of_a_drain(three: Cluster, make_pool:
     assert PoolChanged(None) == three.responses[change]
 
 
+@pytest.mark.slow
 def test_a_leaver_transfers_names(three: Cluster) -> None:
     """A leaving daemon transfers its names, and another node keeps their addresses."""
     first = given(three, "a", sticky("pod-1"))
@@ -259,6 +263,7 @@ def begun_anew(three: Cluster) -> tuple[int, ...]:
     return given(three, "b", sticky("pod-2"))
 
 
+@pytest.mark.slow
 def test_a_removed_node_gives_up_unused_names(three: Cluster) -> None:
     """A removed node that returns gives up its unused names, as others may have allocated their addresses."""
     second = begun_anew(three)
@@ -283,6 +288,7 @@ def test_a_removed_node_does_not_use_its_old_names(three: Cluster) -> None:
     assert [] == used(three, "pod-3")
 
 
+@pytest.mark.slow
 def test_the_next_identity_has_a_returned_name_once(three: Cluster) -> None:
     """A daemon's next identity has a returned name only once, although the outgoing grant was never acked."""
     given(three, "a", sticky("pod-1"))
@@ -303,6 +309,7 @@ def test_the_next_identity_has_a_returned_name_once(three: Cluster) -> None:
     assert [("a", held)] == used(three, "pod-3")
 
 
+@pytest.mark.slow
 def test_a_crash_in_a_removal_loses_no_name(three: Cluster) -> None:
     """No name is lost if its receiver crashes after storing the decision that removes the granting member."""
     given(three, "a", sticky("pod-1"))
@@ -323,6 +330,7 @@ def test_a_crash_in_a_removal_loses_no_name(three: Cluster) -> None:
     assert isinstance(three.answer("b", sticky("pod-3")), Allocated)
 
 
+@pytest.mark.slow
 def test_the_addresses_of_a_name_can_be_released(three: Cluster) -> None:
     """Releasing the key of the name itself frees its addresses after a cooldown."""
     first = given(three, "a", sticky("pod-1"))
@@ -487,6 +495,7 @@ def test_a_key_can_become_sticky(cluster: MakeCluster, make_pool: MakePool) -> N
     assert isinstance(answer, Refusal) or "vm-7" == answer.allocation.name
 
 
+@pytest.mark.slow
 def test_others_do_not_get_the_addresses_of_a_moving_name(three: Cluster) -> None:
     """If gossip overtakes a name's grant, other keys get its addresses only when no others are free."""
     first = given(three, "a", sticky("pod-1"))
@@ -503,6 +512,7 @@ def test_others_do_not_get_the_addresses_of_a_moving_name(three: Cluster) -> Non
     assert [("b", first)] == used(three, "pod-2"), three.responses[moves]
 
 
+@pytest.mark.slow
 def test_a_name_may_arrive_after_its_client_has_gone(three: Cluster) -> None:
     """A name that arrives after its client has gone keeps its addresses, and other keys avoid them."""
     first = given(three, "a", sticky("pod-1"))

@@ -144,6 +144,7 @@ def test_a_daemon_that_is_cut_off_makes_no_new_name() -> None:
     assert not [report for _, report in it.reports if report.event in {"ownership-lost", "next-life"}]
 
 
+@pytest.mark.slow
 def test_a_released_key_is_new_again() -> None:
     """A released key's record ends, so a new request does not wait for the daemon that had the key."""
     it = formed()
@@ -232,6 +233,7 @@ def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
     assert [record.kept and record.kept.key for record in records(it, "a")] == [idle_name_key("db")]
 
 
+@pytest.mark.slow
 def test_a_key_from_before_the_upgrade_ends_its_record() -> None:
     """Releasing a key from before the upgrade ends its record, which the electors got from a decision."""
     it = formed("abc")
@@ -305,6 +307,7 @@ def test_a_late_record_does_not_bring_back_exchanged_addresses() -> None:
     assert address(ask(it, "c", sticky("db", "next"))) == had
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["elector is off", "owner crashes"])
 def test_a_record_that_outlasts_its_name_ends_later(fault: str) -> None:
     """A record that outlasts its released name is deleted later, while names in use keep their records."""
@@ -328,6 +331,7 @@ def test_a_record_that_outlasts_its_name_ends_later(fault: str) -> None:
     assert [len(records(it, name)) for name in "abc"] == [2] * 3
 
 
+@pytest.mark.slow
 def test_new_names_are_served_if_their_grant_to_a_running_daemon_is_lost() -> None:
     """
     New names are served even if their grant to a running daemon is lost.

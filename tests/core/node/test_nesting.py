@@ -102,6 +102,7 @@ def nested(three: Cluster, make_pool: MakePool) -> Nested:
     return made
 
 
+@pytest.mark.slow
 def test_children_take_their_addresses_from_their_parent(nested: Nested) -> None:
     """
     Child pools take their addresses from their parent, which counts the rest.
@@ -127,6 +128,7 @@ def test_children_take_their_addresses_from_their_parent(nested: Nested) -> None
     nested.check()
 
 
+@pytest.mark.slow
 def test_an_address_comes_from_the_innermost_pool(nested: Nested) -> None:
     """A request for a specific address gets it from the innermost pool that contains it."""
     nested.create("supply", "10.8.0.128/26", PrefixKind.POOL)
@@ -138,6 +140,7 @@ def test_an_address_comes_from_the_innermost_pool(nested: Nested) -> None:
     assert "top (aggregate)" in refusal.detail
 
 
+@pytest.mark.slow
 def test_a_child_cannot_take_addresses_in_use(nested: Nested) -> None:
     """A child pool is rejected, naming the users, until the addresses in use in it are released."""
     block = nested.take("block", Want(pools=("top",), prefix_length=26))
@@ -181,6 +184,7 @@ def test_a_child_can_be_any_free_block(nested: Nested) -> None:
     assert all(block.range.covers(allocation.addresses[0].range) for allocation in given)
 
 
+@pytest.mark.slow
 def test_a_deleted_child_returns_its_addresses(nested: Nested) -> None:
     """A child pool is deleted only when it is unused, and its parent then allocates its addresses again."""
     nested.create("net", "10.8.0.0/25", PrefixKind.NETWORK)
@@ -230,6 +234,7 @@ def test_an_aggregate_can_be_created_around_pools(nested: Nested) -> None:
     assert parse_range("10.8.0.0/24")[1].meet(block.addresses[0].range) is None
 
 
+@pytest.mark.slow
 def test_a_parent_grows_and_shrinks_around_its_children(nested: Nested) -> None:
     """A parent pool can grow and shrink as long as it contains all its children, which do not change."""
     nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
@@ -282,6 +287,7 @@ def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:
     nested.check()
 
 
+@pytest.mark.slow
 def test_allocations_while_children_are_created_and_deleted(nested: Nested) -> None:
     """While child pools come and go, each address is allocated once, from a pool that contains it."""
     it = nested.it
@@ -309,6 +315,7 @@ def test_allocations_while_children_are_created_and_deleted(nested: Nested) -> N
     assert all(inside.covers(allocation.addresses[0].range) for allocation in given)
 
 
+@pytest.mark.slow
 def test_nested_pools_survive_restarts(nested: Nested) -> None:
     """Restarted daemons and newcomers have the same pools with the same addresses."""
     it = nested.it

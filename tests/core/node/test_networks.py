@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from ring.address import Family
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -33,6 +35,7 @@ def create(it: Cluster, at: str, name: str) -> None:
     assert NetworkChanged(name, exists=True) == it.answer(at, ChangeNetwork(name, exists=True))
 
 
+@pytest.mark.slow
 def test_two_networks_can_have_the_same_addresses(three: Cluster, make_pool: MakePool) -> None:
     """Two networks with the same range each allocate every address once, and releases are independent."""
     it = three
@@ -183,6 +186,7 @@ def test_the_first_pools_bring_their_networks(cluster: MakeCluster, make_pool: M
     )
 
 
+@pytest.mark.slow
 def test_a_network_needs_all_members_after_0_1(upgraded: Cluster) -> None:
     """
     After an upgrade from 0.1.0, a network change waits for a member that is down.

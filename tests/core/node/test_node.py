@@ -89,6 +89,7 @@ def test_three_seeds_form_one_cluster_and_share_it(three: Cluster) -> None:
     assert min(sizes.values()) >= 256 // 3 - 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.1, 0.4])
 @pytest.mark.parametrize("seed", range(5))
 def test_forms_under_loss(cluster: MakeCluster, make_pool: MakePool, seed: int, loss: float) -> None:
@@ -147,6 +148,7 @@ def test_a_seed_that_lost_its_disk_never_forms_a_second_cluster(
     assert "earlier identity" in one.status("a").why_not_ready
 
 
+@pytest.mark.slow
 def test_a_late_daemon_joins_and_gets_addresses(three: Cluster) -> None:
     """A daemon that joins late gets addresses before any client asks."""
     three.add("d", join="b")
@@ -181,6 +183,7 @@ def test_local_allocation_sends_nothing(three: Cluster) -> None:
     assert before == len(three.sent)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("loss", [0.0, 0.15])
 def test_exact_exhaustion(cluster: MakeCluster, make_pool: MakePool, seed: int, loss: float) -> None:
@@ -213,6 +216,7 @@ def test_exhausted_names_unreachable_members(three: Cluster) -> None:
     assert f"{lost} addresses belong to c, which is unreachable" in refusal.detail
 
 
+@pytest.mark.slow
 def test_both_sides_of_a_partition_allocate(three: Cluster) -> None:
     """An isolated daemon uses its own addresses. Afterwards all agree, and none was allocated twice."""
     three.cut = {"c"}
@@ -250,6 +254,7 @@ def test_a_grant_survives_the_loss_of_its_first_message(three: Cluster, which: t
     assert sum(owners(three, "a").values()) == 256
 
 
+@pytest.mark.slow
 def test_a_grant_survives_a_crash_of_its_sender(three: Cluster) -> None:
     """A donor that crashes after it has stored a grant repeats it after its restart."""
     three.lose(Grant)
@@ -281,6 +286,7 @@ def test_a_restart_keeps_every_answered_allocation(three: Cluster) -> None:
     assert not set(starts(*before)) & set(starts(*more))
 
 
+@pytest.mark.slow
 def test_a_lost_disk_means_a_new_identity(three: Cluster) -> None:
     """A daemon without its store owns nothing of its earlier identity."""
     given = [three.allocate("c", f"k{i}") for i in range(10)]
@@ -596,6 +602,7 @@ def test_clusters_of_different_birth_do_not_mix(cluster: MakeCluster, make_pool:
     assert before == two.ring("b", V4)
 
 
+@pytest.mark.slow
 def test_an_isolated_daemon_goes_on_asking_by_name(three: Cluster) -> None:
     """An isolated daemon keeps contacting its join endpoints by name, so that it follows DNS changes."""
     three.crash("a")

@@ -62,6 +62,7 @@ def test_each_node_takes_its_pod_cidr(cluster: MakeCluster) -> None:
         assert cidr.replace(".0/24", ".2") == format_address(Family.V4, given[name].range.start)
 
 
+@pytest.mark.slow
 def test_a_node_gets_another_pod_cidr(cluster: MakeCluster) -> None:
     """A node follows a new podCIDR. Two nodes whose Node objects were recreated can even swap blocks."""
     made = formed(cluster, "ab", POOL)

@@ -65,6 +65,7 @@ def test_reserved_addresses_are_not_allocated_to_others(kept: Any) -> None:
     assert (0, 3) == (sum(usage.free for usage in use), sum(usage.reserved for usage in use))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("at", "abc")
 def test_reserved_addresses_cause_no_refill(kept: Any, at: str) -> None:
     """A node that received a reserved address for a client does not ask for a refill."""
@@ -89,6 +90,7 @@ def test_a_name_gets_its_address_at_any_daemon(kept: Any, at: str) -> None:
     assert [2] == numbers(asked(kept, other, "second", name="vm"))
 
 
+@pytest.mark.slow
 def test_a_reserved_address_goes_to_a_client_that_names_it(kept: Any) -> None:
     """A client that specifies a reserved address gets it at any daemon. It stays reserved after a restart."""
     assert [7] == numbers(asked(kept, "a", "index", wants=(Want(index=7),)))

@@ -62,6 +62,7 @@ def test_one_decision_can_create_several_pools(three: Cluster, make_pool: MakePo
         assert [] == whole(it, name)
 
 
+@pytest.mark.slow
 def test_a_pool_grows_and_shrinks(three: Cluster, make_pool: MakePool) -> None:
     """Addresses that are added to a pool can be allocated, and removed addresses have no owner."""
     it = three
@@ -89,6 +90,7 @@ def test_a_pool_with_addresses_in_use_is_not_deleted(three: Cluster, make_pool: 
     it.allocate("c", "more")
 
 
+@pytest.mark.slow
 def test_a_new_pool_does_not_allocate_addresses_in_use(three: Cluster, make_pool: MakePool) -> None:
     """A new pool does not allocate addresses that a returned member still uses from an earlier pool."""
     it = three
@@ -127,6 +129,7 @@ def test_a_drained_pool_is_deleted_once_it_is_empty(three: Cluster, make_pool: M
     assert () == pools_at(it, "a") == pools_at(it, "c")
 
 
+@pytest.mark.slow
 def test_other_changes_pass_a_drain_at_the_same_daemon(three: Cluster, make_pool: MakePool) -> None:
     """Other changes pass a drain at the same daemon, and of two drains, the first to empty ends first."""
     it, held, other = three, make_pool("p", "10.0.0.0/24"), make_pool("q", "10.9.0.0/24")
@@ -160,6 +163,7 @@ def test_a_draining_pool_does_not_allocate_released_addresses(three: Cluster, ma
     assert () == pools_at(it, "a") == pools_at(it, "b")
 
 
+@pytest.mark.slow
 def test_a_cancelled_change_leaves_no_address_taken(three: Cluster, make_pool: MakePool) -> None:
     """A cancelled change leaves no address withheld, even while the daemon assembles another pool's block."""
     it = three
@@ -219,6 +223,7 @@ def test_of_two_conflicting_changes_one_succeeds(three: Cluster, make_pool: Make
         assert 2 == len(pools_at(it, name))
 
 
+@pytest.mark.slow
 def test_a_change_needs_all_members_after_0_1(upgraded: Cluster, make_pool: MakePool) -> None:
     """
     After an upgrade from 0.1.0, a pool change waits for a member that is down.
@@ -238,6 +243,7 @@ def test_a_change_needs_all_members_after_0_1(upgraded: Cluster, make_pool: Make
     assert PoolChanged(fresh) == it.answer("a", ChangePool("q", None, fresh))
 
 
+@pytest.mark.slow
 def test_a_change_can_be_finished_by_another_member(three: Cluster, make_pool: MakePool) -> None:
     """A member that finishes another's change does not take addresses that were allocated meanwhile."""
     it = three
@@ -252,6 +258,7 @@ def test_a_change_can_be_finished_by_another_member(three: Cluster, make_pool: M
     assert isinstance(given, Allocated) == (held in pools_at(it, "c"))
 
 
+@pytest.mark.slow
 def test_an_accepted_change_is_not_called_withdrawn(three: Cluster, make_pool: MakePool) -> None:
     """An accepted change is not reported as withdrawn, because another ballot may complete it."""
     it = three
@@ -369,6 +376,7 @@ def test_allocations_in_open_grants_are_in_use(three: Cluster, make_pool: MakePo
     assert "by disk" in refusal.detail, "a receiver has it"
 
 
+@pytest.mark.slow
 def test_allocations_do_not_arrive_while_a_pool_is_deleted(three: Cluster, make_pool: MakePool) -> None:
     """
     Transferred allocations count at the donor until a deletion is decided.

@@ -90,6 +90,7 @@ def test_lost_packets_are_repeated(three: Cluster) -> None:
     assert (found(answers), answers.silent) == ([("c", "k")], ())
 
 
+@pytest.mark.slow
 def test_a_member_without_an_answer_is_named(three: Cluster) -> None:
     """An incomplete response names the unresponsive member and since when. Dead members cause no wait."""
     allocation = three.allocate("c", "k")
@@ -107,6 +108,7 @@ def test_a_member_without_an_answer_is_named(three: Cluster) -> None:
     assert three.now == pytest.approx(began, abs=0.1)
 
 
+@pytest.mark.slow
 def test_claims_wait_for_a_member_that_seems_dead_for_a_while(three: Cluster) -> None:
     """A restore survives a false verdict on a busy member. A probe without claims does not wait."""
     three.crash("c")
@@ -125,6 +127,7 @@ def test_claims_wait_for_a_member_that_seems_dead_for_a_while(three: Cluster) ->
     assert [each.response for each in answers.responses] == [ClaimResults((None,))]
 
 
+@pytest.mark.slow
 def test_an_earlier_identity_is_named(three: Cluster) -> None:
     """
     An earlier identity is listed as unresponsive, because it may have allocations.
@@ -160,6 +163,7 @@ def test_members_of_which_only_addresses_are_known_are_listed(three: Cluster) ->
     ]
 
 
+@pytest.mark.slow
 def test_a_down_member_is_listed_after_a_restart_until_it_is_removed(three: Cluster) -> None:
     """The member list and the status include a member that gossip no longer knows."""
     *_, before = three.answer("a", GetMembers()).members
@@ -243,6 +247,7 @@ def test_named_members_answer_alone(three: Cluster) -> None:
     assert found(ask(three, "a", whole)) == [("a", "key-a"), ("b", "key-b"), ("c", "key-c")]
 
 
+@pytest.mark.slow
 def test_all_users_of_a_range_are_asked(three: Cluster) -> None:
     """Each owner names a member where one of its addresses is in use, and each of these is asked."""
     for index in range(6):

@@ -41,6 +41,7 @@ def removed(it: Cluster, at: str, *names: str, wait_s: float = 20.0, **more: Any
         it.run(0.5)
 
 
+@pytest.mark.slow
 def test_the_addresses_of_a_removed_member_are_usable(three: Cluster) -> None:
     """The remaining members own all of a removed member's addresses, and allocate them after a cooldown."""
     it = three
@@ -67,6 +68,7 @@ def test_a_running_member_is_not_removed(three: Cluster) -> None:
     assert "c" in owners(it, "a")
 
 
+@pytest.mark.slow
 def test_a_mistaken_removal_lapses(three: Cluster) -> None:
     """A running member that was named by mistake is not removed when it restarts much later."""
     it = three
@@ -82,6 +84,7 @@ def test_a_mistaken_removal_lapses(three: Cluster) -> None:
     assert ((), ()) == (progress.fenced, progress.removed)
 
 
+@pytest.mark.slow
 def test_a_later_removal_does_not_include_an_earlier_mistake(three: Cluster) -> None:
     """A later removal does not include a running member that was named by mistake earlier."""
     it = three
@@ -98,6 +101,7 @@ def test_a_later_removal_does_not_include_an_earlier_mistake(three: Cluster) -> 
     assert ["d"] == [peer.name for peer in it.answer("a", GetDecisionProgress(("c", "d"))).removed]
 
 
+@pytest.mark.slow
 def test_a_repeated_removal_spares_the_new_identity(three: Cluster) -> None:
     """Repeating a removal after the daemon has returned does not remove its new identity."""
     it = three
@@ -119,6 +123,7 @@ def test_a_repeated_removal_spares_the_new_identity(three: Cluster) -> None:
     )
 
 
+@pytest.mark.slow
 def test_the_removal_of_a_daemon_that_died_just_now_waits(three: Cluster) -> None:
     """
     Removing a daemon that has just died completes only when its current identity is removed.
@@ -160,6 +165,7 @@ def test_a_removal_waits_for_all_members(three: Cluster) -> None:
     assert {"a", "b"} == owners(it, "a") == owners(it, "b")
 
 
+@pytest.mark.slow
 def test_a_removal_survives_a_restart_of_its_proposer(three: Cluster) -> None:
     """A removal survives a restart of its proposer, which was isolated and is not an elector."""
     it = three
@@ -197,6 +203,7 @@ def test_both_sides_of_a_partition_cannot_both_remove(cluster: MakeCluster, make
     assert {"a", "b", "d", "e"} == owners(it, "a") == owners(it, "d")
 
 
+@pytest.mark.slow
 def test_a_removal_survives_the_death_of_its_proposer(three: Cluster) -> None:
     """Another member completes a removal whose proposer died, once that proposer is removed too."""
     it = three
@@ -232,6 +239,7 @@ def test_the_removal_of_most_electors_needs_the_survivors(three: Cluster) -> Non
     assert {"b", "c"} == {peer.name for peer in removed(it, "a", "b", "c", survivors=("a",)).removed}
 
 
+@pytest.mark.slow
 def test_wrong_survivors_are_refused(three: Cluster) -> None:
     """A wrong list of survivors is rejected, and each response names the members to check."""
     it = three
@@ -248,6 +256,7 @@ def test_wrong_survivors_are_refused(three: Cluster) -> None:
     assert {"b", "c"} == {peer.name for peer in right.removed}
 
 
+@pytest.mark.slow
 def test_only_one_half_can_remove_the_other(cluster: MakeCluster, make_pool: MakePool) -> None:
     """If operators on both sides of a partition remove the other half, only one cluster continues."""
     it = cluster()
@@ -297,6 +306,7 @@ def test_a_daemon_that_does_not_serve_decides_nothing(three: Cluster, make_pool:
     assert isinstance(it.answer("a", RemovePeers(("b",))), Refusal)
 
 
+@pytest.mark.slow
 def test_a_daemon_can_remove_its_earlier_identity(three: Cluster) -> None:
     """A daemon's own name refers to the identity that it lost with its disk, as no daemon removes itself."""
     it = three
@@ -328,6 +338,7 @@ def test_a_newcomer_is_admitted_and_gets_addresses(three: Cluster) -> None:
     assert "d" in owners(it, "a")
 
 
+@pytest.mark.slow
 def test_a_minority_of_electors_admits_nobody(three: Cluster) -> None:
     """A minority of the electors admits nobody. The newcomer's requests wait, and it names those missing."""
     it = three
@@ -342,6 +353,7 @@ def test_a_minority_of_electors_admits_nobody(three: Cluster) -> None:
     assert number in it.responses
 
 
+@pytest.mark.slow
 def test_a_newcomer_says_what_its_electors_wait_for(upgraded: Cluster, make_pool: MakePool) -> None:
     """While a decision needs the vote of a dead member, `check` at an elector has the command."""
     it = upgraded
@@ -385,6 +397,7 @@ def lose_identities(it: Cluster, *names: str) -> list[str]:
     return lost
 
 
+@pytest.mark.slow
 def test_unremoved_identities_are_listed_with_a_command(upgraded: Cluster) -> None:
     """
     Unremoved identities that keep a newcomer out are listed with a command that fixes the problem.
@@ -411,6 +424,7 @@ def test_unremoved_identities_are_listed_with_a_command(upgraded: Cluster) -> No
     assert () == it.answer("a", GetCheck()).problems
 
 
+@pytest.mark.slow
 def test_unremoved_identities_without_addresses_are_listed_too(cluster: MakeCluster) -> None:
     """
     One command names all unremoved identities, even without addresses, because removals wait for them.
@@ -450,6 +464,7 @@ def test_a_removal_survives_restarts(three: Cluster) -> None:
     it.answer("a", Release("k"))
 
 
+@pytest.mark.slow
 def test_electors_are_chosen_as_a_cluster_grows(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A cluster of one daemon gets more electors when more daemons join."""
     it = cluster()
@@ -461,6 +476,7 @@ def test_electors_are_chosen_as_a_cluster_grows(cluster: MakeCluster, make_pool:
     assert 2 == it.answer("d", GetDecisionProgress()).number
 
 
+@pytest.mark.slow
 def test_a_founder_may_soon_lose_its_disk(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A founder that loses its disk just after two others have joined is readmitted without a command."""
     it = cluster()
@@ -475,6 +491,7 @@ def test_a_founder_may_soon_lose_its_disk(cluster: MakeCluster, make_pool: MakeP
     assert it.status("a").ready
 
 
+@pytest.mark.slow
 def test_a_removed_daemon_returns_with_a_new_identity(three: Cluster) -> None:
     """A removed daemon that was only isolated returns with a new identity, owns nothing, and serves."""
     it = three
@@ -494,6 +511,7 @@ def test_a_removed_daemon_returns_with_a_new_identity(three: Cluster) -> None:
     assert {"a", "b", "c"} == owners(it, "a") == owners(it, "c")
 
 
+@pytest.mark.slow
 def test_a_newcomer_that_a_decision_missed_starts_again(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A newcomer starts again if it accepted a dead member's proposal and the others decided without it."""
     it = cluster()

@@ -72,6 +72,7 @@ def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, re
     assert len(held) == len(set(held))
 
 
+@pytest.mark.slow
 def test_a_key_that_asks_before_its_daemon_serves_waits_for_the_owner(three: Cluster) -> None:
     """A request that arrives before the daemon serves waits for the owner, instead of using the old disk."""
     it = three
@@ -88,6 +89,7 @@ def test_a_key_that_asks_before_its_daemon_serves_waits_for_the_owner(three: Clu
     assert address_of(answer.allocation) != old
 
 
+@pytest.mark.slow
 def test_a_key_keeps_an_address_that_its_owner_reserves(three: Cluster) -> None:
     """A key keeps an address that no other key got, because the owner confirms it, even after a restart."""
     it = three
@@ -119,6 +121,7 @@ def returned_unheard(it: Cluster, **more: Any) -> int:
     return old
 
 
+@pytest.mark.slow
 def test_an_owner_can_answer_until_the_deadline(three: Cluster) -> None:
     """The owner's late reply still counts if it arrives before the request's deadline."""
     it = three
@@ -131,6 +134,7 @@ def test_an_owner_can_answer_until_the_deadline(three: Cluster) -> None:
     assert address_of(it.responses[number].allocation) == old
 
 
+@pytest.mark.slow
 def test_without_the_owners_answer_a_key_gets_a_free_address(three: Cluster) -> None:
     """Without the owner's reply, a key gets a free local address at its deadline, and never the old one."""
     it = three
@@ -141,6 +145,7 @@ def test_without_the_owners_answer_a_key_gets_a_free_address(three: Cluster) -> 
     assert address_of(answer.allocation) != old
 
 
+@pytest.mark.slow
 def test_a_request_does_not_wait_for_a_dead_owner(three: Cluster) -> None:
     """If the owner is dead, the key immediately gets a free local address."""
     it = three
@@ -152,6 +157,7 @@ def test_a_request_does_not_wait_for_a_dead_owner(three: Cluster) -> None:
     assert address_of(it.responses[number].allocation) != old
 
 
+@pytest.mark.slow
 def test_a_durable_allocation_does_not_change_without_an_answer(three: Cluster) -> None:
     """
     Without the owner's reply, a durable key is rejected, because its user needs exactly that address.

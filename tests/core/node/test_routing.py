@@ -42,6 +42,7 @@ def test_all_members_report_the_same_owners_and_hosts(three: Cluster) -> None:
     assert () == subtract([Range(FIRST, FIRST + 256)], owned)
 
 
+@pytest.mark.slow
 def test_an_unchanged_answer_is_the_same_object(three: Cluster) -> None:
     """
     The response stays the same object through gossip, allocations and releases.
@@ -82,6 +83,7 @@ def test_a_waiting_daemon_reports_no_owners(cluster: MakeCluster, make_pool: Mak
     )
 
 
+@pytest.mark.slow
 def test_owner_and_user_report_a_lent_address(three: Cluster, make_pool: MakePool) -> None:
     """Owner and user both report a lent address until its release, or each would route it to the other."""
     three.answer("a", ChangePool("names", None, make_pool("names", "100::/64")))
@@ -118,6 +120,7 @@ def test_former_members_are_not_reported(three: Cluster) -> None:
     assert 256 == sum(owners(routing(three, "a")).values())
 
 
+@pytest.mark.slow
 def test_a_moved_member_is_reported_with_its_new_host(three: Cluster) -> None:
     """A moved member is reported with its new host, and a forgotten one with addresses but no host."""
     three.readdress("c", "d")

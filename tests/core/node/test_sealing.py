@@ -130,6 +130,7 @@ def test_replayed_packets_change_nothing(sealed: Cluster) -> None:
     assert before == shown(sealed, "b")
 
 
+@pytest.mark.slow
 def test_replays_after_a_restart_do_no_lasting_harm(sealed: Cluster) -> None:
     """After all packets are replayed to restarted daemons, each address ends up with one owner."""
     use_up(sealed)

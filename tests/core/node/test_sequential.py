@@ -78,6 +78,7 @@ def three(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
     return formed(cluster, make_pool("p", "10.0.0.0/24"))
 
 
+@pytest.mark.slow
 def test_all_nodes_allocate_the_lowest_address(three: Cluster) -> None:
     """Every node allocates the lowest free address, although a initially owns all the low addresses."""
     assert list(range(30)) == [given(three, "cab"[count % 3], f"k{count}") for count in range(30)]
@@ -121,6 +122,7 @@ def test_a_released_address_is_next_after_its_cooldown(three: Cluster) -> None:
     assert [3, 4, 11] == [given(three, "b", f"late{count}") for count in range(3)]
 
 
+@pytest.mark.slow
 def test_unreachable_owners_are_skipped(three: Cluster) -> None:
     """While daemon a is unreachable, each side allocates the lowest of the addresses that it owns."""
     three.cut = {"a"}
@@ -146,6 +148,7 @@ def test_at_its_deadline_a_request_gets_a_local_address(three: Cluster) -> None:
     assert given(three, "a", "other", wait_s=0.0) == 0
 
 
+@pytest.mark.slow
 def test_simultaneous_requests_get_different_addresses(three: Cluster) -> None:
     """Concurrent requests get different addresses, which together are the lowest ones."""
     numbers = [three.ask("abc"[count % 3], Allocate(f"k{count}", wait_s=10)) for count in range(30)]
@@ -244,6 +247,7 @@ def test_the_messages_for_a_sequential_allocation(three: Cluster) -> None:
     assert costs[4] == asked
 
 
+@pytest.mark.slow
 def test_the_messages_with_many_owners(cluster: MakeCluster, make_pool: MakePool) -> None:
     """
     With many owners, a sequential allocation takes at most two round trips and one grant.

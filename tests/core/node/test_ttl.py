@@ -58,6 +58,7 @@ def test_an_allocation_expires(three: Cluster) -> None:
     assert (pool.used, pool.cooling) == (0, 1)
 
 
+@pytest.mark.slow
 def test_a_repeated_request_renews_an_allocation(three: Cluster) -> None:
     """A repeated request restarts the allocation's TTL, whether or not the request specifies one."""
     first = ask(three, ttl_s=TTL_S)
@@ -141,6 +142,7 @@ def test_answers_have_the_remaining_time(three: Cluster) -> None:
     assert three.answer("a", Lookup(key="ever")).expires_in_s is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down_s", [1, 3 * TTL_S])
 def test_after_a_restart_the_time_begins_anew(three: Cluster, down_s: float) -> None:
     """A restart resets each TTL, so keys can renew their allocations, however long the daemon was down."""
@@ -172,6 +174,7 @@ def test_allocations_do_not_expire_before_a_daemon_serves(cluster: MakeCluster, 
     assert made.responses[number].allocation == first.allocation
 
 
+@pytest.mark.slow
 def test_an_old_time_does_not_end_a_new_allocation(three: Cluster) -> None:
     """An old TTL does not end the new allocation of a key that was released or collected in between."""
     for over in (Release("k"), Collect("k", ())):
@@ -198,6 +201,7 @@ def test_a_waiting_request_gets_an_expired_address(cluster: MakeCluster, make_po
     assert ask(made, "m").allocation.addresses
 
 
+@pytest.mark.slow
 def test_many_allocations_can_expire_together(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Many allocations that expire together are released in several steps, each once."""
     made = cluster()
@@ -211,6 +215,7 @@ def test_many_allocations_can_expire_together(cluster: MakeCluster, make_pool: M
     assert expired(made) == [f"k{number:04}" for number in range(1500)]
 
 
+@pytest.mark.slow
 def test_a_time_begins_anew_at_another_daemon(three: Cluster) -> None:
     """A transferred durable allocation restarts its TTL, and is renewed or expires at its new daemon."""
     given = ask(three, ttl_s=TTL_S, durable=True)

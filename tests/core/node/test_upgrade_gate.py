@@ -46,6 +46,7 @@ def rejection(made: Cluster, change: ChangePool, at: str = "a") -> str:
     return response.detail if isinstance(response, Refusal) else ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -64,6 +65,7 @@ def test_older_members_are_listed(made: Cluster, change: ChangePool) -> None:
     assert not rejection(made, change)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wire", [OLDER, WIRE])
 def test_a_member_that_is_down_counts_with_its_last_release(made: Cluster, wire: Wire) -> None:
     """A member that is down blocks the mode only if it was outdated, even after the others have restarted."""
@@ -75,6 +77,7 @@ def test_a_member_that_is_down_counts_with_its_last_release(made: Cluster, wire:
     assert bool(rejection(made, ENABLE)) is (wire is OLDER)
 
 
+@pytest.mark.slow
 def test_a_member_of_unknown_release(made: Cluster) -> None:
     """A member that a daemon has never heard from blocks only the cluster's first `layer2` pool."""
     made.crash("c")
@@ -87,6 +90,7 @@ def test_a_member_of_unknown_release(made: Cluster) -> None:
     assert not rejection(made, ChangePool("dmz", None, OTHER), "d")
 
 
+@pytest.mark.slow
 def test_members_are_asked(cluster: MakeCluster) -> None:
     """A daemon that has just joined accepts the mode, although it has not heard from most members yet."""
     made = cluster()

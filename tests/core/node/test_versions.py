@@ -52,6 +52,7 @@ def spoken(cluster: Cluster, source: str, target: str, seconds: float = 2.0) -> 
     return {packet[0] for packet in sent}
 
 
+@pytest.mark.slow
 def test_an_upgrade_and_a_downgrade(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Two upgraded daemons use the newer version. After a downgrade they use the older one."""
     made = three(cluster, make_pool, 1)
@@ -76,6 +77,7 @@ def advice(cluster: Cluster, name: str) -> set[str]:
     return {str(dict(report.fields)["detail"]).partition(":")[0] for report in reports}
 
 
+@pytest.mark.slow
 def test_a_daemon_of_0_2_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A 0.2.0 daemon and a current one reject each other's packets, although this release reads version 3."""
     made = three(cluster, make_pool, 3, PRODUCT)
@@ -139,6 +141,7 @@ def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> No
     assert set(made.states("a").values()) == {MemberState.ALIVE}
 
 
+@pytest.mark.slow
 def test_daemons_two_releases_apart_do_not_talk(cluster: MakeCluster, make_pool: MakePool) -> None:
     """Daemons that are two releases apart count each other as dead, and report why."""
     made = three(cluster, make_pool, 1)

@@ -22,6 +22,7 @@ def owned(cluster: Cluster, name: str) -> tuple[Range, ...]:
     return union(Range(run.start, run.stop) for run in runs if run.owner.name == name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_busy_node_gets_whole_blocks(cluster: MakeCluster, seed: int) -> None:
     """A busy node gets another whole block whenever it runs short."""
@@ -39,6 +40,7 @@ def test_a_busy_node_gets_whole_blocks(cluster: MakeCluster, seed: int) -> None:
     assert all(addresses.start % BLOCK == 0 == addresses.stop % BLOCK for addresses in ranges)
 
 
+@pytest.mark.slow
 def test_a_full_node_gets_parts_of_blocks(cluster: MakeCluster) -> None:
     """When no whole block is free, a node gets parts of blocks, until it has all remaining addresses."""
     made = cluster(1)

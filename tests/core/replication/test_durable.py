@@ -61,6 +61,7 @@ def problems(made: Cluster, name: str) -> set[str]:
     return {problem.kind for problem in made.answer(name, GetCheck()).problems}
 
 
+@pytest.mark.slow
 def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) -> None:
     """
     After a removal, one heir has the durable allocations, and the other allocations are freed.
@@ -80,6 +81,7 @@ def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) ->
     assert problems(three, "a") | problems(three, "b") == set()
 
 
+@pytest.mark.slow
 def test_a_cluster_wide_key_is_replicated_before_the_response(three: Cluster) -> None:
     """If a key's daemon is lost right after it responds, every other daemon still gives the same response."""
     number = three.ask("c", VIP)
@@ -107,6 +109,7 @@ def test_a_key_is_not_durable_without_the_electors(three: Cluster, at: str) -> N
     assert three.allocate(at, "vip", VIP).durable
 
 
+@pytest.mark.slow
 def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Cluster) -> None:
     """
     An isolated daemon allocates, reports the missing replica, and replicates after the partition.
@@ -132,6 +135,7 @@ def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Clu
     assert {key for _, key in allocations(three, "ab")} == {"vm", "vip"}
 
 
+@pytest.mark.slow
 def test_a_released_allocation_stays_released(three: Cluster) -> None:
     """A released allocation does not return, even if an elector missed its release and the reuse."""
     three.allocate("c", "old", replace(VM, key="old"))
@@ -151,6 +155,7 @@ def test_a_released_allocation_stays_released(three: Cluster) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_allocations_survive_one_loss_after_another(three: Cluster) -> None:
     """Durable allocations survive a leave, new electors and repeated losses, as each heir replicates them."""
     had = three.allocate("c", "vm", VM)
@@ -168,6 +173,7 @@ def test_allocations_survive_one_loss_after_another(three: Cluster) -> None:
     assert [kept.addresses for kept in allocations(three, running).values()] == [had.addresses]
 
 
+@pytest.mark.slow
 def test_a_host_with_a_new_disk_gets_its_allocations_back(three: Cluster) -> None:
     """A host with a new disk gets its allocations back, and a client's repeated request deletes the label."""
     had = three.allocate("c", "vm", VM)
@@ -179,6 +185,7 @@ def test_a_host_with_a_new_disk_gets_its_allocations_back(three: Cluster) -> Non
     assert three.allocate("c", "vm", VM) == had
 
 
+@pytest.mark.slow
 def test_a_removed_daemon_that_returns_keeps_its_allocations(three: Cluster) -> None:
     """
     A removed daemon that returns keeps its allocations.
@@ -241,6 +248,7 @@ def test_a_cluster_of_two_responds_after_the_second_copy(
     assert made.responses[number].allocation.durable
 
 
+@pytest.mark.slow
 def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
     """The only elector reports missing replicas while its standby is down, and sends them when it is back."""
     two.crash("b")
@@ -256,6 +264,7 @@ def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
     assert {kept.client_addresses for kept in allocations(two, "b").values()} == had
 
 
+@pytest.mark.slow
 def test_a_single_daemon_replicates_when_another_joins(cluster: MakeCluster, make_pool: MakePool) -> None:
     """A single daemon replicates once another joins. Until then `check` is silent, as nothing can be done."""
     made = cluster()
@@ -271,6 +280,7 @@ def test_a_single_daemon_replicates_when_another_joins(cluster: MakeCluster, mak
     assert [kept.addresses for kept in allocations(made, "b").values()] == [had.addresses]
 
 
+@pytest.mark.slow
 def test_allocations_without_a_name_do_not_count_as_names(three: Cluster) -> None:
     """Nameless allocations do not count towards the name limit, and add no runs to the ring in a removal."""
     for name, host in three.hosts.items():
@@ -310,6 +320,7 @@ def test_a_record_that_has_moved_is_not_sent_after_a_decision(three: Cluster, ma
     assert NameAction.STORE not in {entry.action for entry in entries}
 
 
+@pytest.mark.slow
 def test_a_removal_keeps_only_the_later_allocation_of_a_key(three: Cluster) -> None:
     """If the electors have missed the release of a key but not its next allocation, that allocation wins."""
     three.allocate("c", "", replace(VM, at=1000))

@@ -38,6 +38,7 @@ def replicas(made: Cluster, name: str) -> list[str]:
     return sorted(record.kept.key for record in made.running(name)._local.names.all())
 
 
+@pytest.mark.slow
 def test_an_allocation_behind_unanswered_releases_is_reported(three: Cluster) -> None:
     """An allocation is reported as unreplicated if an isolated daemon's releases fill its send window."""
     keys = allocate(three, "c", IN_FLIGHT_MAX)
@@ -57,6 +58,7 @@ def test_an_allocation_behind_unanswered_releases_is_reported(three: Cluster) ->
     assert replicas(three, "a") == ["late"]
 
 
+@pytest.mark.slow
 def test_an_allocation_beyond_the_limit_is_replicated_when_there_is_room(three: Cluster) -> None:
     """
     An allocation beyond the limit is replicated once there is room.
@@ -106,6 +108,7 @@ def test_a_single_daemon_stores_no_replicas() -> None:
     assert made.running("a")._local.names.size == 0
 
 
+@pytest.mark.slow
 def test_an_elector_of_0_3_does_not_count_as_a_replica(three: Cluster) -> None:
     """An elector of 0.3.0 does not count as a replica, because it deletes the record at the next decision."""
     three.outdated = {"a", "b"}

@@ -67,6 +67,7 @@ def remove(made: Cluster, name: str, at: str, survivors: tuple[str, ...] | None 
     made.run(20)
 
 
+@pytest.mark.slow
 def test_keys_keep_their_addresses_on_a_replaced_disk_before_the_removal(three: Cluster) -> None:
     """
     Keys keep their addresses on a replaced disk before the old identity is removed.
@@ -88,6 +89,7 @@ def test_keys_keep_their_addresses_on_a_replaced_disk_before_the_removal(three: 
     assert held(three, "abc") == had
 
 
+@pytest.mark.slow
 def test_a_snapshot_loses_to_newer_records_and_to_releases(three: Cluster) -> None:
     """Newer records and releases win against a snapshot, before and after the earlier identity's removal."""
     had = {"stays": give(three, "c", "stays")}
@@ -161,6 +163,7 @@ def test_a_sticky_pod_in_a_snapshot_loses_to_a_later_key(three: Cluster, *, is_r
     assert held(three, "abc") == {"vm": (address,)}
 
 
+@pytest.mark.slow
 def test_an_unreplicated_ttl_wins_against_its_record(three: Cluster) -> None:
     """A daemon that takes a new identity with an intact disk keeps a TTL that the electors have missed."""
     three.allocate("c", "", Allocate("vm", durable=True, ttl_s=86_400))
@@ -174,6 +177,7 @@ def test_an_unreplicated_ttl_wins_against_its_record(three: Cluster) -> None:
     assert three.answer("c", GetAllocations()).allocations == (latest,)
 
 
+@pytest.mark.slow
 def test_a_name_on_a_lost_disk_can_be_released_before_the_removal(three: Cluster) -> None:
     """The new identity ends the record of a sticky name that it does not list, and keeps the other name."""
     for name in ("released", "kept"):
@@ -190,6 +194,7 @@ def test_a_name_on_a_lost_disk_can_be_released_before_the_removal(three: Cluster
     assert [*held(three, "abc")] == ["name/kept"]
 
 
+@pytest.mark.slow
 def test_an_allocation_that_never_reached_the_electors_is_not_taken_for_released(three: Cluster) -> None:
     """An allocation that never reached the electors is kept, because it has no record but also no receipt."""
     three.lose(NameRequest)
@@ -201,6 +206,7 @@ def test_an_allocation_that_never_reached_the_electors_is_not_taken_for_released
     assert held(three, "abc") == {"vm": had}
 
 
+@pytest.mark.slow
 def test_a_new_identity_serves_pods_while_durable_keys_wait_for_the_electors(three: Cluster) -> None:
     """A new identity serves pods, but rejects durable keys and names the electors that have not responded."""
     had = give(three, "c", "vm")
@@ -234,6 +240,7 @@ def test_the_electors_are_asked_only_once_for_an_identity(three: Cluster) -> Non
     assert give(three, "c", "second")
 
 
+@pytest.mark.slow
 def test_a_reinstalled_node_gets_its_keys_back_from_their_heir(three: Cluster) -> None:
     """
     A reinstalled node gets its keys back from their heir, and rejects their release until then.
@@ -259,6 +266,7 @@ def test_a_reinstalled_node_gets_its_keys_back_from_their_heir(three: Cluster) -
     assert [*held(three, "c")] == ["vm"]
 
 
+@pytest.mark.slow
 def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(three: Cluster) -> None:
     """A removed node does not revive a key from its disk that was released at its heir."""
     give(three, "c", "vm")
@@ -273,6 +281,7 @@ def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(
     assert held(three, "abc") == {}
 
 
+@pytest.mark.slow
 def test_a_restored_disk_waits_for_electors_that_list_their_records(three: Cluster) -> None:
     """A restored disk is not trusted while the electors ignore the query, as unsupported releases do."""
     had = give(three, "c", "vm")
@@ -292,6 +301,7 @@ def test_a_restored_disk_waits_for_electors_that_list_their_records(three: Clust
     assert give(three, "c", "vm") == had
 
 
+@pytest.mark.slow
 def test_the_standby_learns_the_releases_that_it_has_missed(two: Cluster) -> None:
     """The standby learns missed releases within seconds, even if they fill more than a page."""
     keys = [f"vm{number}" for number in range(200)]
@@ -311,6 +321,7 @@ def test_the_standby_learns_the_releases_that_it_has_missed(two: Cluster) -> Non
     assert held(two, "b") == {}
 
 
+@pytest.mark.slow
 def test_a_list_replaces_the_ends_at_the_standby(two: Cluster) -> None:
     """A list replaces the standby's end records, so that they do not accumulate. Other records stay."""
     had = give(two, "a", "stays")
@@ -328,6 +339,7 @@ def test_a_list_replaces_the_ends_at_the_standby(two: Cluster) -> None:
     assert held(two, "b") == {"stays": had}
 
 
+@pytest.mark.slow
 def test_a_restored_only_elector_drops_what_its_standby_has_ended(two: Cluster) -> None:
     """
     A sole elector that was restored drops the records that its standby has ended.
@@ -346,6 +358,7 @@ def test_a_restored_only_elector_drops_what_its_standby_has_ended(two: Cluster) 
     assert held(two, "ab") == {"stays": had}
 
 
+@pytest.mark.slow
 def test_a_standby_ends_its_copy_of_its_own_record(two: Cluster) -> None:
     """
     A standby that releases a key also ends its copy of the record, which it got from a list.
@@ -370,6 +383,7 @@ def test_a_standby_ends_its_copy_of_its_own_record(two: Cluster) -> None:
     assert held(two, "b") == {}
 
 
+@pytest.mark.slow
 def test_an_inherited_key_does_not_replace_an_equal_key_of_the_heir(three: Cluster) -> None:
     """
     An inherited key does not replace an equal key of the heir.
@@ -392,6 +406,7 @@ def test_an_inherited_key_does_not_replace_an_equal_key_of_the_heir(three: Clust
     assert held(three, heir) == {"vm": own[heir], "vm of d": own["d"]}
 
 
+@pytest.mark.slow
 def test_an_unreplicated_key_wins_against_its_record_of_the_same_second(three: Cluster) -> None:
     """
     A key that was released and allocated again wins against its old record of the same second.
@@ -447,6 +462,7 @@ def test_a_starting_daemon_confirms_no_release_of_a_key_that_its_disk_lacks(thre
     assert isinstance(three.responses[three.submit("c", Release(key="cni/gone"))], Released)
 
 
+@pytest.mark.slow
 def test_a_delayed_record_of_an_earlier_identity_gives_no_key_a_second_address(three: Cluster) -> None:
     """The electors ignore a record that arrives after its node's next identity has read their records."""
     three.delay = lambda _name, send: 8.0 * any(isinstance(each, NameRequest) for each in messages(send))

@@ -76,6 +76,7 @@ def test_the_next_round_repairs_any_difference(
     assert contents(three, "a") == expected
 
 
+@pytest.mark.slow
 def test_a_round_writes_nothing_and_sends_no_record_if_all_agree(three: Cluster) -> None:
     """Each owner asks each other elector once per round, and the elector only confirms the digest."""
     for kind, request in REQUESTS.items():
@@ -106,6 +107,7 @@ def test_a_new_owner_ends_a_record_whose_tombstone_was_never_sent(three: Cluster
     assert [contents(three, name) for name in "abc"] == [[], [], []]
 
 
+@pytest.mark.slow
 def test_a_record_is_confirmed_although_its_replies_were_lost() -> None:
     """A standby that has stored a record has no difference, but the owner still needs its confirmation."""
     two = Cluster()
@@ -136,6 +138,7 @@ def test_a_delayed_record_does_not_replace_a_later_ttl(three: Cluster) -> None:
     assert [kept.ttl_s for kept in contents(three, "a")] == [60]
 
 
+@pytest.mark.slow
 def test_a_record_that_the_disk_lacks_reveals_a_rollback(three: Cluster) -> None:
     """A daemon whose rollback no witness can detect keeps the record, and gets its allocation back."""
     three.run(2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -124,6 +125,7 @@ def cooling(local: LocalState) -> set[int]:
     return addresses(local.pools.spaces[BLUE].space.end_cooldowns(float("inf")))
 
 
+@pytest.mark.slow
 @given(actions)
 def test_a_restart_restores_everything(todo: list[tuple[int, int, int]]) -> None:
     """After any sequence of events, a restart has the same ring, allocations, free and cooling addresses."""

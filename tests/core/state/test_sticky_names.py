@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ from weaveipam.core.state.sticky_names import name_address, sticky_name_of
 V6 = RingId("default", Family.V6)
 
 
+@pytest.mark.slow
 @given(st.text(max_size=64))
 def test_a_name_is_one_address_that_pools_give(name: str) -> None:
     """A name always maps to the same address, and never to the excluded first address."""

@@ -60,6 +60,7 @@ def test_candidates_are_the_aligned_blocks_of_several(owners: list[Peer], used: 
     assert blocks == expected
 
 
+@pytest.mark.slow
 @given(OWNERS, st.sampled_from([2, 8, 64]))
 def test_own_addresses_and_pieces_make_up_a_block(owners: list[Peer], size: int) -> None:
     """A candidate's own addresses and pieces cover it without gaps, and one owner's pieces do not touch."""

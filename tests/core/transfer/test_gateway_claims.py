@@ -39,6 +39,7 @@ def test_the_owner_of_a_gateway_does_not_give_it_out(gateways: Gateways) -> None
     assert (14, False) == (len(others), "10.0.0.1" in others)
 
 
+@pytest.mark.slow
 def test_a_gateway_is_reserved_when_its_owner_is_back() -> None:
     """A client does not wait for its gateway's owner, and the gateway is reserved when the owner is back."""
     both = two()

@@ -24,6 +24,7 @@ def wants_of(ipam: Any, interface: str = "net1") -> tuple[Want, ...]:
     return for_interface(read_request(stdin, ()), interface).wants
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("addresses", ["192.168.2.0/24", "192.168.2.30-192.168.2.70"])
 @pytest.mark.parametrize(("first", "second"), ["ab", "bc", "ca"])
 def test_pods_restart_elsewhere_when_their_node_fails(addresses: str, first: str, second: str) -> None:

@@ -265,7 +265,7 @@ def _bits(bits: int) -> Iterator[int]:
         yield lowest.bit_length() - 1
 
 
-def _key(member: Member) -> Hashable:
+def _key(member: Member) -> Member | tuple[object, ...]:
     """Returns a hashable key for a member state. Proposals contain dictionaries, so they are not hashable."""
     proposal = member.proposal
     if proposal is None:

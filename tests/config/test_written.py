@@ -101,7 +101,7 @@ def check_kept_out(made: Pool, table: dict[str, Any]) -> None:
 
 def check_others(before: Pool, after: Pool, key: str) -> None:
     """Checks that two pools differ in no other setting than one."""
-    others = [{**settings(each), key: None} for each in (before, after)]
+    others: list[dict[str, Any]] = [{**settings(each), key: None} for each in (before, after)]
     if key == "prefix_length":  # another range may show that the gateway is the default
         others = [{**each, "gateway": [gateway for gateway, _ in each["gateway"]]} for each in others]
     assert others[0] == others[1], (pool_table(before), pool_table(after))

@@ -212,7 +212,7 @@ def test_idle_names_survive_snapshots_of_all_hosts(form: Form, names: str) -> No
     for daemon in daemons:
         (daemon.plan.directory / "data" / "restored").touch()
         daemon.start()
-    removal = ("--socket", first.socket, "peer", "remove", *names, "--survivors", ",".join(names))
+    removal = ("--socket", str(first.socket), "peer", "remove", *names, "--survivors", ",".join(names))
     first.wait(lambda: forks.run(*removal).returncode == 0, "rid of the earlier identities", 90)
 
     assert 2 * len(names) == len(before)

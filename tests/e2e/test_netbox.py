@@ -105,7 +105,7 @@ class Site:
 
     def pool(self) -> dict[str, Any]:
         """The pool `vms`, as the API shows it."""
-        return next(pool for pool in self.daemon.ask("GET", "/v1/pools") if pool["name"] == "vms")
+        return next(dict(pool) for pool in self.daemon.ask("GET", "/v1/pools") if pool["name"] == "vms")
 
     def records(self, parent: str) -> dict[str, Any]:
         """NetBox's records of the addresses in a prefix, by address."""

@@ -96,7 +96,7 @@ def allocate(daemon: Daemon, pool: str, key: str, **more: object) -> dict[str, A
 
 def pool_of(daemon: Daemon, name: str) -> dict[str, Any]:
     """A pool as the API shows it."""
-    return next(pool for pool in daemon.ask("GET", "/v1/pools") if pool["name"] == name)
+    return next(dict(pool) for pool in daemon.ask("GET", "/v1/pools") if pool["name"] == name)
 
 
 def described(server: NetBoxServer, table: str = ADDRESSES) -> dict[str, str]:

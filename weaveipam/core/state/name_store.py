@@ -212,7 +212,7 @@ class NameStore:
         """Returns the keys of everything that this store has on disk, including garbage."""
         names, tombstones, list_number = self.as_list()
         names, tombstones = (*names, *self._garbage[0].values()), (*tombstones, *self._garbage[1].values())
-        stored = (
+        stored: tuple[StoredName | EndedName | NamesListed, ...] = (
             *map(StoredName, names),
             *map(EndedName, tombstones),
             *([NamesListed(list_number)] if list_number else ()),

@@ -29,13 +29,23 @@ pytestmark = [pytest.mark.root, pytest.mark.skipif(why_unavailable() is not None
 
 NOTICE_S = 120.0
 SOURCES = Sources()
+HOSTS = {"a": (0, 1), "b": (0, 2), "c": (1, 1)}
 
 
 @pytest.fixture(scope="module")
 def cluster(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RoutedCluster]:
     """Hosts `a` and `b` route IPv4 directly. All other pod traffic uses the tunnel."""
-    hosts = {"a": (0, 1), "b": (0, 2), "c": (1, 1)}
-    with RoutedCluster(tmp_path_factory.mktemp("paths"), program, hosts, DUAL) as made:
+    with RoutedCluster(tmp_path_factory.mktemp("paths"), program, HOSTS, DUAL) as made:
+        made.start()
+        pods_reach_each_other(made)
+        yield made
+
+
+@pytest.fixture(scope="module")
+def unmonitored(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RoutedCluster]:
+    """The same hosts for a test's own monitor. Two monitors on one host would exceed the ICMP rate limit."""
+    directory = tmp_path_factory.mktemp("unmonitored")
+    with RoutedCluster(directory, program, HOSTS, DUAL, ("--no-monitor-paths",)) as made:
         made.start()
         pods_reach_each_other(made)
         yield made
@@ -76,15 +86,15 @@ def has_metric(cluster: RoutedCluster, host: str) -> bool:
     ],
 )
 def test_a_round_finds_the_nodes_that_pods_cannot_reach(
-    cluster: RoutedCluster, rule: str, nodes: str
+    unmonitored: RoutedCluster, rule: str, nodes: str
 ) -> None:
     """Probes have pod addresses and the full size, need both directions, and allocate nothing."""
-    before = cluster.daemons["a"].ask("GET", "/v1/allocations")
+    before = unmonitored.daemons["a"].ask("GET", "/v1/allocations")
 
-    with on_the_way(rule)(cluster):
-        until(lambda: set(nodes) == failing_for_a(cluster))  # earlier rounds may have used up the sources
+    with on_the_way(rule)(unmonitored):
+        until(lambda: set(nodes) == failing_for_a(unmonitored))  # earlier rounds may have used up the sources
 
-    assert len(before) == len(cluster.daemons["a"].ask("GET", "/v1/allocations"))
+    assert len(before) == len(unmonitored.daemons["a"].ask("GET", "/v1/allocations"))
 
 
 @pytest.mark.nightly
@@ -111,10 +121,10 @@ def test_an_outage_is_reported_and_cleared_unasked(cluster: RoutedCluster, rule:
 
 
 @pytest.mark.slow
-def test_the_monitor_passes_default_deny_firewalls(cluster: RoutedCluster) -> None:
+def test_the_monitor_passes_default_deny_firewalls(unmonitored: RoutedCluster) -> None:
     """Probes need no open port on either host."""
-    with default_deny("a")(cluster), default_deny("c")(cluster):
-        assert "c" not in failing_for_a(cluster)
+    with default_deny("a")(unmonitored), default_deny("c")(unmonitored):
+        assert not failing_for_a(unmonitored)
 
 
 @pytest.mark.nightly

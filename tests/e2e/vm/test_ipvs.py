@@ -181,7 +181,7 @@ def mode(request: pytest.FixtureRequest, machine: VirtualMachine, cluster: Annou
 
 @pytest.fixture
 def callers(cluster: AnnouncingCluster, mode: Mode) -> Iterator[Callers]:  # noqa: ARG001 - must be set first
-    """A client that has resolved the addresses anew, and has open connections through the machine."""
+    """A client that has flushed its neighbour cache, and has open connections through the machine."""
     cluster.ip("client", "neighbour", "flush", "all")
     with cluster.callers(ADDRESSES) as running:
         wait_for_traffic(cluster, running, BACKEND)

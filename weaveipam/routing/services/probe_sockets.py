@@ -248,10 +248,10 @@ class ProbeSockets:
         if self._is_arp:
             # Without a sender address, a node that is configuring its own address would take the request
             # for a conflict, and stay offline (RFC 5227, section 2.1.1).
-            sender, broadcast = source.packed, BROADCAST
             packet = ARP_PACKET.pack(
-                ETHERNET, IP, 6, 4, REQUEST, self._hardware, sender, bytes(6), address.packed
+                ETHERNET, IP, 6, 4, REQUEST, self._hardware, source.packed, bytes(6), address.packed
             )
+            broadcast = BROADCAST
         else:
             group = solicited_group(address)
             body = address.packed + (b"" if source.is_unspecified else SOURCE_OPTION + self._hardware)

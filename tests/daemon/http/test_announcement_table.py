@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from weaveipam.daemon.http.announcement_table import VERSIONS_MAX, AnnouncementTable, Summary
-from weaveipam.daemon.kubernetes.services.election import NodeChoice
+from weaveipam.daemon.kubernetes.services.model import NodeChoice
 from weaveipam.routing.services.choice import Choices
 
 KNOWN = Summary("a", known=True)

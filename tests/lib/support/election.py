@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeChoice, NodeElection
+from weaveipam.daemon.kubernetes.services.election import NodeElection
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 from weaveipam.kube.service_status import Announced
 

@@ -22,8 +22,8 @@ from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
 from weaveipam.core.protocol.reports import Level
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.choice import choices_in, targets_in

@@ -20,8 +20,8 @@ from weaveipam.daemon.kubernetes.services.cache import (
     read_snapshot,
     write_snapshot,
 )
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.endpoints import NAMES_MAX
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES

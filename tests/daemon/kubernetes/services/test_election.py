@@ -14,12 +14,8 @@ from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import Link, LinkState, NodeProfile, ProbeResults
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import (
-    SUBNETS_MAX,
-    AnnouncedService,
-    NodeChoice,
-    NodeElection,
-)
+from weaveipam.daemon.kubernetes.services.election import SUBNETS_MAX, NodeElection
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
 from weaveipam.daemon.kubernetes.services.presence import (
     ClusterView,
     DaemonPod,

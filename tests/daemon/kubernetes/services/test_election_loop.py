@@ -25,8 +25,8 @@ from weaveipam.core.protocol.requests.status import (
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, write_snapshot
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 from weaveipam.kube.service_status import Announced

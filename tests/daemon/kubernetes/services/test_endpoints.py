@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable
 
 from weaveipam.controller.manager import in_background
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.endpoints import (
     NAMES_MAX,
     RECENT_MAX,
@@ -14,6 +13,7 @@ from weaveipam.daemon.kubernetes.services.endpoints import (
     EndpointCache,
     reduce_slice,
 )
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.client import Object
 from weaveipam.kube.watch import Changes
 

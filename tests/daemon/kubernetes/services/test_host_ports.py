@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.host_ports import crio_ports_of, host_port_conflicts
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 
 
 def pod(runtime: str = "cri-o", phase: str = "Running", *, host_network: bool = False, **port: Any) -> Any:

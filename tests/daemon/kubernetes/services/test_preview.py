@@ -10,7 +10,7 @@ import pytest
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import Link, NodeProfile
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.preview import Candidate, Takeover, predict
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from support.patience import PATIENCE_S
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch, check_health
 
 

@@ -18,8 +18,9 @@ from weaveipam.core.protocol.node_profile import Link, NodeProfile, ProbeResults
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
+from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.kube.service_status import Announced, Announcers

@@ -12,11 +12,8 @@ import pytest
 from support.election import elect_all, watched_for
 from weaveipam.core.protocol.node_profile import Link, NodeProfile, ProbeResults
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import (
-    AnnouncedService,
-    NodeChoice,
-    NodeElection,
-)
+from weaveipam.daemon.kubernetes.services.election import NodeElection
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.watchers import WATCHERS, WatchedLink
 from weaveipam.kube.service_status import Announced

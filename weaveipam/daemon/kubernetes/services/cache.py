@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from weaveipam.client.responses import CalicoDetection
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import ServicePermissions
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (

@@ -25,11 +25,10 @@ import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from functools import cached_property, lru_cache
-from ipaddress import IPv6Network, ip_address, ip_network
-from typing import Literal, NamedTuple, TypeVar
+from functools import cached_property
+from ipaddress import IPv6Network
+from typing import NamedTuple, TypeVar
 
-from weaveipam.client import responses
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import (
@@ -40,11 +39,13 @@ from weaveipam.daemon.kubernetes.services.candidates import (
     Segment,
 )
 from weaveipam.daemon.kubernetes.services.layout import Layout, layouts_of
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence
-from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
+from weaveipam.daemon.kubernetes.services.ranking import elect_node, required_nodes
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
+from weaveipam.daemon.kubernetes.services.unknown_nodes import UnknownNodes
 from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink
-from weaveipam.kube.service_status import RESERVED_BY_LINK, Announced, Announcers
+from weaveipam.kube.service_status import RESERVED_BY_LINK, Announced
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -52,77 +53,6 @@ SUBNETS_MAX = 64
 """The most subnets whose reserved addresses are reported, because each node may have a subnet of its own."""
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
-_parse_address = lru_cache(maxsize=1 << 14)(ip_address)
-"""A cached `ip_address`, because every election parses the same addresses."""
-_choose_by_hash = Rendezvous().first
-
-
-class AnnouncedService(NamedTuple):
-    """A Service with addresses to announce."""
-
-    name: str
-    """The Service, as `NAMESPACE/NAME`."""
-    addresses: Sequence[Announced]
-    is_local: bool
-    """Whether `externalTrafficPolicy` is `Local`, so that nodes without an endpoint drop its packets."""
-    endpoints: Collection[str]
-    """The nodes that have a ready endpoint. An empty name stands for endpoints outside the cluster."""
-    ports: Sequence[str] | None = None
-    """The Service's ports, such as `80/TCP`. COMPAT(0.1.0, stored): None if the stored Service lacks them."""
-    created: str = ""
-    """The Service's `creationTimestamp`."""
-    announcers: tuple[Announcers, ...] = ()
-    """The announcers that the Service's group allows. The settings of the address's pool take precedence."""
-    backends: int = 0
-    """A checksum of the endpoints' addresses and ports, which changes when kube-proxy's rules must change."""
-
-
-class NodeChoice(NamedTuple):
-    """The result of the election for one address. `responses.Announcement` describes the fields."""
-
-    address: str
-    services: Sequence[str]
-    mode: str
-    length: int | None
-    skips_dad: bool
-    ports: Sequence[str] | None
-    node: str | None = None
-    here: bool = False
-    why: str = ""
-    announced: bool = False
-    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode"] = ""
-    chosen: str | None = None
-    device: str | None = None
-    owner: str | None = None
-    previous: str | None = None
-    second: str | None = None
-    is_fast: bool = False
-    rechecks: bool = False
-    other_devices: Sequence[str] = ()
-
-    def document(self) -> responses.Announcement:
-        """Returns the choice in the format of the HTTP API."""
-        return {
-            "address": self.address,
-            "services": list(self.services),
-            "mode": self.mode,
-            "length": self.length,
-            "skips_dad": self.skips_dad,
-            "ports": None if self.ports is None else list(self.ports),
-            "node": self.node,
-            "here": self.here,
-            "why": self.why,
-            "announced": self.announced,
-            "reason": self.reason,
-            "chosen": self.chosen,
-            "device": self.device,
-            "owner": self.owner,
-            "previous": self.previous,
-            "second": self.second,
-            "is_fast": self.is_fast,
-            "rechecks": self.rechecks,
-            "other_devices": list(self.other_devices),
-        }
 
 
 class ViewChanges(NamedTuple):
@@ -156,10 +86,10 @@ class NodeElection:
         self.presence = Presence(me, cluster)
         self._layouts = layouts or layouts_of(profiles, {})
         self._candidates = Candidates(cluster, self.presence, self._layouts)
-        self._unknown = _UnknownNodes(me, cluster)
+        self._unknown = UnknownNodes(me, cluster)
         self._owners = _owners(me, cluster, self._layouts)
         texts = dict.fromkeys(text for layout in self._layouts.values() for text in layout.gateways)
-        gateways = [*cluster.gateways, *map(_parse_address, texts)]
+        gateways = [*cluster.gateways, *map(parse_address, texts)]
         self._roles = {
             **dict.fromkeys(gateways, "the gateway of a node"),
             **dict.fromkeys(cluster.servers, "an address of the API server"),
@@ -230,7 +160,7 @@ class NodeElection:
         another holder, or another node with an endpoint, can then take it. A remote address is announced
         while one candidate remains.
         """
-        address = _parse_address(choice.address)
+        address = parse_address(choice.address)
         if choice.address in self._owners or address in self._roles:
             return None
         endpoints = [node for service in services for node in service.endpoints]
@@ -283,7 +213,7 @@ class NodeElection:
         """
         if not choice.here or node is None or node not in self._profiles:
             return choice
-        version, links = _parse_address(choice.address).version, self._profiles[self._me].links
+        version, links = parse_address(choice.address).version, self._profiles[self._me].links
         networks = [net for link in links if link.name == choice.device for net in link.networks]
         addresses = (
             str(own.ip)
@@ -322,7 +252,7 @@ class NodeElection:
 
     def choose(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
         """Returns the choice for one address, which all of `services` share. They are sorted by name."""
-        address = _parse_address(announced.address)
+        address = parse_address(announced.address)
         mode = announced.mode
         if mode == "auto":
             is_local = self._candidates.networks_of(address) or self._unknown.segment_of(announced)
@@ -359,7 +289,7 @@ class NodeElection:
 
         This node's own failure for the address is ignored, so declining it does not alter the result.
         """
-        address, rule = _parse_address(choice.address), self._rule_of(choice, services)
+        address, rule = parse_address(choice.address), self._rule_of(choice, services)
         is_taken = choice.owner or address in self._roles or choice.chosen in self._unknown.nodes
         if is_taken or not any(service.endpoints for service in services):
             return False
@@ -371,20 +301,20 @@ class NodeElection:
             segment = self._candidates.local(rule, address)
             nodes = segment.steady
             is_elected = self._me == self._elect_on(segment, choice.address, services, failed)
-        if (required := _required_nodes(services)) is not None:
+        if (required := required_nodes(services)) is not None:
             nodes &= required
             is_elected &= self._me in required
         return is_elected and any(name in self.presence.proxying and name not in failed for name in nodes)
 
     def _rule_of(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> Rule:
-        rule = self._rules.of(_parse_address(choice.address), services[0].announcers)
+        rule = self._rules.of(parse_address(choice.address), services[0].announcers)
         return rule._replace(is_layer2=choice.mode == "layer2")
 
     def _choose_for_node_address(
         self, choice: NodeChoice, owner: str, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a node's own address, which kube-proxy serves without an announcement."""
-        why, required = f"it is the address of the node {owner}", _required_nodes(services)
+        why, required = f"it is the address of the node {owner}", required_nodes(services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
         if owner not in self._cluster.live:
@@ -397,7 +327,7 @@ class NodeElection:
         self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a local address by electing one node."""
-        address = _parse_address(choice.address)
+        address = parse_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
         node = self._elect_on(segment, choice.address, services, failures)
@@ -423,7 +353,7 @@ class NodeElection:
         This node then elects itself, and becomes the incumbent. The other daemons keep choosing `elected`
         until then, because that node's probes are the only evidence.
         """
-        hardware = self._profiles[elected].conflicts.get(_parse_address(address), "")
+        hardware = self._profiles[elected].conflicts.get(parse_address(address), "")
         return (
             self.presence.names.get(hardware) == self._me
             and self._is_undeclared_holder(address, segment, self._me, elected)
@@ -442,7 +372,7 @@ class NodeElection:
         ranks = (segment.steady, segment.responsive, segment.nodes)
         eligible = (nodes.difference(failed) if failed else nodes for nodes in ranks)
         incumbents = self._incumbents(self._terms.get(address, {}), segment, services)
-        return _elect_node(address, services, _required_nodes(services), eligible, incumbents)
+        return elect_node(address, services, required_nodes(services), eligible, incumbents)
 
     def _incumbents(
         self, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]
@@ -472,7 +402,7 @@ class NodeElection:
         """
         terms = self._terms.get(address, {})
         is_profile_late = self._is_undeclared_holder(address, segment, holder, node)
-        has_failed = holder in self._failures.get(_parse_address(address), {})
+        has_failed = holder in self._failures.get(parse_address(address), {})
         if (
             has_failed
             or holder not in segment.allowed
@@ -481,13 +411,13 @@ class NodeElection:
             return False
         incumbents = self._incumbents({holder: YIELDING, **terms}, segment, services)
         both = frozenset({holder, node})
-        return holder == _elect_node(address, services, _required_nodes(services), [both], incumbents)
+        return holder == elect_node(address, services, required_nodes(services), [both], incumbents)
 
     def _apply_probes(
         self, choice: NodeChoice, node: str, segment: Segment, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a local address, using the probe results of the elected `node`."""
-        address, presence, is_me = _parse_address(choice.address), self.presence, node == self._me
+        address, presence, is_me = parse_address(choice.address), self.presence, node == self._me
         stand_in = self._layouts[node].stand_ins.get(choice.device or "")
         probed = {choice.device, stand_in and stand_in.name}
         is_isolated = is_me and not probed.isdisjoint(presence.own.probe_results.isolated)
@@ -521,7 +451,7 @@ class NodeElection:
         self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
     ) -> NodeChoice:
         """Completes the choice for a remote address, which all eligible nodes announce."""
-        address = _parse_address(choice.address)
+        address = parse_address(choice.address)
         nodes = self._remote_candidates(address, rule, services)
         if not nodes and not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
@@ -540,7 +470,7 @@ class NodeElection:
         if failures := self._failures.get(address):
             return f"{min(failures)} cannot hold it: {failures[min(failures)]}"
         why = "externalTrafficPolicy is Local, and no node that can announce it has a ready endpoint"
-        for name in sorted(_required_nodes(services) or ()):
+        for name in sorted(required_nodes(services) or ()):
             if name in self._profiles and self._profiles[name].is_excluded:
                 return f"{why}. The endpoint's node {name} has the label {EXCLUDED}. {EXCLUDED_ADVICE}"
         return why
@@ -558,76 +488,9 @@ class NodeElection:
                 nodes if has_endpoints else nodes - self._needing_endpoints
             )
         nodes = self._remote_nodes[rule, has_endpoints]
-        if (required := _required_nodes(services)) is not None:
+        if (required := required_nodes(services)) is not None:
             nodes &= required
         return nodes.difference(self._failures[address]) if address in self._failures else nodes
-
-
-class _UnknownNodes:
-    """
-    The nodes whose profiles a daemon has not received yet, shortly after it has started.
-
-    The daemon knows only the addresses of these nodes. If one of them may be the elected node or the
-    incumbent of a Service address, the daemon leaves that address to it.
-    """
-
-    def __init__(self, me: str, cluster: ClusterView) -> None:
-        self._nodes = nodes = cluster.nodes
-        self._live = frozenset(name for name in cluster.live if name in nodes and not nodes[name].is_excluded)
-        self._ready = frozenset(name for name in self._live if nodes[name].is_ready)
-        self.nodes = self._live.difference(cluster.profiles, [me])
-        """The live nodes that have no profile and are not excluded."""
-        self._in_gossip = self.nodes.intersection(cluster.hosts)
-        """The subset of `nodes` that gossip already knows, so that their profiles are about to arrive."""
-        links = cluster.profiles.get(me, NodeProfile()).links
-        self._links = [link.networks for link in links if link.state != "unused"]
-        self._all = frozenset(nodes)
-        self._segments: dict[tuple[Network, ...], frozenset[str]] = {}
-        self._ranks: dict[frozenset[str], list[frozenset[str]]] = {}
-        """
-        The nodes of each segment that are `_in_gossip`, ready and live, by the set of all its nodes.
-
-        The addresses of a segment must share these sets, because `Rendezvous` keeps one for each address.
-        """
-
-    def has_subnets_of(self, earlier: _UnknownNodes) -> bool:
-        """Returns whether `segment_of` finds nodes in the same subnets as it did in an earlier view."""
-        return all(bool(nodes) == bool(self._nodes_in(key)) for key, nodes in earlier._segments.items())
-
-    def segment_of(self, announced: Announced) -> frozenset[str]:
-        """
-        Returns the nodes on the segment of an address.
-
-        If this node has an interface on that segment, all networks of the interface identify the segment.
-        Otherwise, the address's subnet does.
-        """
-        address = _parse_address(announced.address)
-        matching_links = [(net.prefixlen, link) for link in self._links for net in link if address in net]
-        if matching_links:
-            # No node address is known in the networks of a secondary interface, so all nodes count there.
-            return self._nodes_in(max(matching_links, key=lambda entry: entry[0])[1]) or self._all
-        return self._nodes_in((ip_network(announced.subnet),)) if announced.subnet else frozenset()
-
-    def _nodes_in(self, networks: tuple[Network, ...]) -> frozenset[str]:
-        """Returns the nodes that have an address in one of these networks."""
-        if networks not in self._segments:
-            self._segments[networks] = frozenset(
-                name
-                for name, node in self._nodes.items()
-                if any(_parse_address(text) in network for text in node.addresses for network in networks)
-            )
-        return self._segments[networks]
-
-    def announcer(self, announced: Announced, services: Sequence[AnnouncedService]) -> str | None:
-        """Returns the node without a profile that presumably announces a local address, or None."""
-        if not self.nodes:
-            return None
-        required = _required_nodes(services)
-        segment = self.segment_of(announced)
-        if segment not in self._ranks:
-            self._ranks[segment] = [segment & nodes for nodes in (self._in_gossip, self._ready, self._live)]
-        node = _elect_node(announced.address, services, required, self._ranks[segment], {})
-        return node if node in self.nodes else None
 
 
 def _without_holdings(node: NodeProfile) -> NodeProfile:
@@ -697,60 +560,6 @@ def _combined_ports(services: Sequence[AnnouncedService]) -> list[str] | None:
     return sorted({port for service in services for port in service.ports or ()})
 
 
-def _elect_node(
-    address: str,
-    services: Sequence[AnnouncedService],
-    required: frozenset[str] | None,
-    ranks: Iterable[frozenset[str]],
-    incumbents: Mapping[str, int],
-) -> str | None:
-    """
-    Elects the node for a local address, or returns None if no node is eligible.
-
-    Among the candidates, the incumbents with the highest term come first, then nodes with an endpoint.
-    Rendezvous hashing breaks ties.
-
-    Args:
-        address: The address to announce.
-        services: The Services that share the address.
-        required: The only nodes that are eligible, or None if there is no such restriction.
-        ranks: Sets of candidates, best first. The first set with an eligible node is used.
-        incumbents: The term of each node that holds the address and may keep it.
-    """
-    endpoints = frozenset(node for service in services for node in service.endpoints)
-    for rank in ranks:
-        nodes = rank
-        if holders := [
-            name for name in incumbents if name in rank and (required is None or name in required)
-        ]:
-            latest = max(incumbents[name] for name in holders)
-            nodes = frozenset(name for name in holders if incumbents[name] == latest)
-        preferred = nodes & (endpoints if required is None else required)
-        if preferred:
-            return _choose_by_hash(address, preferred)
-        if nodes and required is None:
-            return _choose_by_hash(address, nodes)
-    return None
-
-
 def _explain_choice(node: str, services: Sequence[AnnouncedService]) -> str:
     has_endpoint = any(node in service.endpoints for service in services)
     return "it has a ready endpoint" if has_endpoint else "it forwards to endpoints elsewhere"
-
-
-def _required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
-    """
-    Returns the nodes that can serve all Services with the `Local` traffic policy, or None if any node can.
-
-    A Service must not break the other Services that share its address. It is therefore ignored if it has no
-    endpoints, or if none of them is on a node that can serve the older Services.
-    """
-    required: frozenset[str] | None = None
-    for service in sorted(services, key=lambda service: (service.created, service.name)):
-        if service.is_local and service.endpoints:
-            nodes = frozenset(service.endpoints)
-            if required is None:
-                required = nodes
-            elif common := required & nodes:
-                required = common
-    return required

@@ -34,8 +34,8 @@ from weaveipam.daemon.kubernetes.services.cache import (
     read_snapshot,
     write_snapshot,
 )
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch

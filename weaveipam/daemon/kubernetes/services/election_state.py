@@ -28,11 +28,12 @@ from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_pr
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
+from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.election_timers import ElectionTimers
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults

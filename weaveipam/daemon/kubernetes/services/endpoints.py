@@ -14,7 +14,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import TypeAlias
 
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.client import ANY_VERSION, Client, Object
 from weaveipam.kube.discovery import SLICES, node_of
 from weaveipam.kube.objects import only_identity

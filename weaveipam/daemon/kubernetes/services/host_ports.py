@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from weaveipam.core.protocol.findings import FINDINGS_MAX, Problem
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
 

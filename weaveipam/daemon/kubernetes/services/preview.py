@@ -16,8 +16,9 @@ from weaveipam.client.responses import AnnouncementPreview
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.kubernetes.services.cache import parse_addresses, read_service
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeElection
+from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.endpoints import list_endpoints
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.kube.client import CONFIG_MAPS, NODES, Client, NotFoundError, Object

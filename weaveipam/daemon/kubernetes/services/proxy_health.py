@@ -17,7 +17,7 @@ from typing import Literal, NamedTuple, TypeAlias
 
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, Address, NodeProfile
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeChoice
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
 
 Response: TypeAlias = Literal["healthy", "closed", "hung", "stuck"]
 """The result of a health check. `stuck` means that kube-proxy itself reports that it cannot apply changes."""

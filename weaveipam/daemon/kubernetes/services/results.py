@@ -21,7 +21,8 @@ from typing import NamedTuple, TypeVar
 from weaveipam.core.protocol.node_profile import Address, NodeProfile
 from weaveipam.daemon.http.announcement_table import Position
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
-from weaveipam.daemon.kubernetes.services.election import AnnouncedService, NodeChoice, NodeElection
+from weaveipam.daemon.kubernetes.services.election import NodeElection
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 from weaveipam.kube.service_status import Announcers

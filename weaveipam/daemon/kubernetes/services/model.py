@@ -1,0 +1,82 @@
+"""The input and the result of the `election` for one Service address."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import lru_cache
+from ipaddress import ip_address
+from typing import Literal, NamedTuple
+
+from weaveipam.client import responses
+from weaveipam.kube.service_status import Announced, Announcers
+
+parse_address = lru_cache(maxsize=1 << 14)(ip_address)
+"""A cached `ip_address`, because every election parses the same addresses."""
+
+
+class AnnouncedService(NamedTuple):
+    """A Service with addresses to announce."""
+
+    name: str
+    """The Service, as `NAMESPACE/NAME`."""
+    addresses: Sequence[Announced]
+    is_local: bool
+    """Whether `externalTrafficPolicy` is `Local`, so that nodes without an endpoint drop its packets."""
+    endpoints: Collection[str]
+    """The nodes that have a ready endpoint. An empty name stands for endpoints outside the cluster."""
+    ports: Sequence[str] | None = None
+    """The Service's ports, such as `80/TCP`. COMPAT(0.1.0, stored): None if the stored Service lacks them."""
+    created: str = ""
+    """The Service's `creationTimestamp`."""
+    announcers: tuple[Announcers, ...] = ()
+    """The announcers that the Service's group allows. The settings of the address's pool take precedence."""
+    backends: int = 0
+    """A checksum of the endpoints' addresses and ports, which changes when kube-proxy's rules must change."""
+
+
+class NodeChoice(NamedTuple):
+    """The result of the election for one address. `responses.Announcement` describes the fields."""
+
+    address: str
+    services: Sequence[str]
+    mode: str
+    length: int | None
+    skips_dad: bool
+    ports: Sequence[str] | None
+    node: str | None = None
+    here: bool = False
+    why: str = ""
+    announced: bool = False
+    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode"] = ""
+    chosen: str | None = None
+    device: str | None = None
+    owner: str | None = None
+    previous: str | None = None
+    second: str | None = None
+    is_fast: bool = False
+    rechecks: bool = False
+    other_devices: Sequence[str] = ()
+
+    def document(self) -> responses.Announcement:
+        """Returns the choice in the format of the HTTP API."""
+        return {
+            "address": self.address,
+            "services": list(self.services),
+            "mode": self.mode,
+            "length": self.length,
+            "skips_dad": self.skips_dad,
+            "ports": None if self.ports is None else list(self.ports),
+            "node": self.node,
+            "here": self.here,
+            "why": self.why,
+            "announced": self.announced,
+            "reason": self.reason,
+            "chosen": self.chosen,
+            "device": self.device,
+            "owner": self.owner,
+            "previous": self.previous,
+            "second": self.second,
+            "is_fast": self.is_fast,
+            "rechecks": self.rechecks,
+            "other_devices": list(self.other_devices),
+        }

@@ -1,0 +1,64 @@
+"""Chooses among the `candidates` for a layer 2 address. This module performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
+
+_choose_by_hash = Rendezvous().first
+
+
+def elect_node(
+    address: str,
+    services: Sequence[AnnouncedService],
+    required: frozenset[str] | None,
+    ranks: Iterable[frozenset[str]],
+    incumbents: Mapping[str, int],
+) -> str | None:
+    """
+    Elects the node for a local address, or returns None if no node is eligible.
+
+    Among the candidates, the incumbents with the highest term come first, then nodes with an endpoint.
+    Rendezvous hashing breaks ties.
+
+    Args:
+        address: The address to announce.
+        services: The Services that share the address.
+        required: The only nodes that are eligible, or None if there is no such restriction.
+        ranks: Sets of candidates, best first. The first set with an eligible node is used.
+        incumbents: The term of each node that holds the address and may keep it.
+    """
+    endpoints = frozenset(node for service in services for node in service.endpoints)
+    for rank in ranks:
+        nodes = rank
+        if holders := [
+            name for name in incumbents if name in rank and (required is None or name in required)
+        ]:
+            latest = max(incumbents[name] for name in holders)
+            nodes = frozenset(name for name in holders if incumbents[name] == latest)
+        preferred = nodes & (endpoints if required is None else required)
+        if preferred:
+            return _choose_by_hash(address, preferred)
+        if nodes and required is None:
+            return _choose_by_hash(address, nodes)
+    return None
+
+
+def required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | None:
+    """
+    Returns the nodes that can serve all Services with the `Local` traffic policy, or None if any node can.
+
+    A Service must not break the other Services that share its address. It is therefore ignored if it has no
+    endpoints, or if none of them is on a node that can serve the older Services.
+    """
+    required: frozenset[str] | None = None
+    for service in sorted(services, key=lambda service: (service.created, service.name)):
+        if service.is_local and service.endpoints:
+            nodes = frozenset(service.endpoints)
+            if required is None:
+                required = nodes
+            elif common := required & nodes:
+                required = common
+    return required

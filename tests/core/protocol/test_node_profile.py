@@ -29,7 +29,7 @@ def test_it_is_read_as_it_was_written() -> None:
         (ADDRESS,), (ADDRESS,), 2, (ADDRESS,), ("eth0",), is_deaf=True, has_lost_gateway=True
     )
     node = node._replace(is_holding=True, held=frozenset({ADDRESS}), probe_results=probe_results)
-    node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True, bond_ports=("m",))
+    node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True, avoids_cordoned=True, bond_ports=("m",))
     document = json.loads(json.dumps(profile_to_document(node)))
     document["links"][0].append("later")
 

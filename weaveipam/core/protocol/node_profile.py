@@ -131,7 +131,9 @@ class NodeProfile(NamedTuple):
     chooses announcers by hash alone, because its terms do not fit into its profile.
     """
     is_cordoned: bool = False
-    """Whether the node holds layer 2 addresses and may be shut down soon."""
+    """Whether the node may be shut down soon."""
+    avoids_cordoned: bool = False
+    """Whether the daemon elects cordoned nodes last. COMPAT(0.6.0, running): that release does not."""
     has_kube_proxy: bool = False
     """Whether the node is known to have a healthy kube-proxy."""
     unproxied: tuple[int, ...] = ()
@@ -188,6 +190,7 @@ def profile_from_document(document: Any) -> NodeProfile:
             held=frozenset(map(_parse_address, values["held"])),
             terms=_parse_terms(values["terms"]),
             is_cordoned=_require_type(bool, values["is_cordoned"]),
+            avoids_cordoned=_require_type(bool, values["avoids_cordoned"]),
             has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
             unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),

@@ -337,6 +337,21 @@ def disturb(segment: Segment, rng: Random) -> tuple[str, str]:
     return f"{kind} of {name} or {some}, {seconds:.1f} s until {segment.cluster.now:.1f}", services
 
 
+def test_draining_nodes_whose_endpoints_are_elsewhere() -> None:
+    """Each address moves once, to the node that stays, although no eligible node has an endpoint."""
+    segment = Segment("abcd")
+    segment.cordoned.update("abc")
+    segment.run(5)
+
+    segment.endpoints = dict.fromkeys("abcd", "z")
+    segment.run(CALM_S)
+    segment.cordoned.clear()
+    segment.run(10)
+
+    assert ["d"] * 4 == [segment.holders(service) for service in "abcd"]
+    assert ["d"] * 3 == [node for _, node, change, _ in segment.changes if change == "takes"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(50))
 def test_drawn_events(seed: int) -> None:

@@ -42,7 +42,7 @@ def host_of(name: str) -> str:
 def plain_profile(name: str, length: int = 24) -> NodeProfile:
     """The profile of a healthy node with one link."""
     link = Link("eth0", (ip_interface(f"{host_of(name)}/{length}"),), f"mac {name}", is_default=True)
-    return NodeProfile((link,), terms={}, has_kube_proxy=True)
+    return NodeProfile((link,), terms={}, has_kube_proxy=True, avoids_cordoned=True)
 
 
 class World:
@@ -170,7 +170,7 @@ def change_node(world: World, rng: Random) -> None:
         {"selectors": PoolRules((), [DMZ]).apply_to_profile(node, {"dmz": ""}).selectors},
         {"terms": None},
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
-        *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy")),
+        *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy", "avoids_cordoned")),
         {"probe_results": ProbeResults(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
         {"probe_results": ProbeResults(isolated=("eth0",))},
     ]

@@ -188,6 +188,8 @@ class Segment(NamedTuple):
     A node that publishes no terms (see `terms`) ignores the holder and follows only the hash. If there is
     such a node, the others must do the same, or two nodes would announce the address.
     """
+    cordoned: frozenset[str]
+    """The subset of `nodes` that the election avoids, because they may be shut down soon."""
     is_assumed: bool = False
     """Whether no node's address or route shows where the segment is, so that `devices` are the uplinks."""
 
@@ -256,7 +258,7 @@ class Candidates:
 
     def changed_nodes(self, earlier: Candidates) -> set[str] | None:
         """
-        Returns the nodes whose interface or steadiness differs in a segment that an earlier view has used.
+        Returns the nodes whose interface or rank differs in a segment that an earlier view has used.
 
         Returns None if a segment differs in a way that affects all its nodes.
         """
@@ -269,7 +271,7 @@ class Candidates:
                 rule.is_layer2 and before.is_assumed != after.is_assumed
             ):
                 return None
-            names |= before.steady ^ after.steady
+            names |= (before.steady ^ after.steady) | (before.cordoned ^ after.cordoned)
             names.update(name for name, _ in before.devices.items() ^ after.devices.items())
         return names
 
@@ -342,8 +344,12 @@ class Candidates:
         steady = (name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
         supports_incumbents = all(nodes[name].terms is not None for name in up)
+        cordoned = frozenset(name for name in up if nodes[name].is_cordoned)
+        # COMPAT(0.6.0, running): that release would not take an address that the hash gives to such a node.
+        if cordoned and not all(nodes[name].avoids_cordoned for name in up):
+            cordoned = frozenset()
         return Segment(
-            up, frozenset(up), responsive, frozenset(steady), allowed, why_none, supports_incumbents
+            up, frozenset(up), responsive, frozenset(steady), allowed, why_none, supports_incumbents, cordoned
         )
 
 

@@ -7,7 +7,7 @@ The election exchanges no messages. Every daemon computes it on its own, and dae
 choose the same node. This module performs no I/O.
 
 Moving a local address resets its connections, so the node that has the address keeps it for as long as it is
-eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a ready endpoint.
+eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a ready endpoint (see `ranking`).
 
 - A *profile* is what a node's daemon publishes through gossip: the node's interfaces (*links*), its probe
   results and the addresses that it holds.
@@ -372,7 +372,7 @@ class NodeElection:
         ranks = (segment.steady, segment.responsive, segment.nodes)
         eligible = (nodes.difference(failed) if failed else nodes for nodes in ranks)
         incumbents = self._incumbents(self._terms.get(address, {}), segment, services)
-        return elect_node(address, services, required_nodes(services), eligible, incumbents)
+        return elect_node(address, services, eligible, incumbents, segment.cordoned)
 
     def _incumbents(
         self, terms: Mapping[str, int], segment: Segment, services: Sequence[AnnouncedService]
@@ -411,7 +411,7 @@ class NodeElection:
             return False
         incumbents = self._incumbents({holder: YIELDING, **terms}, segment, services)
         both = frozenset({holder, node})
-        return holder == elect_node(address, services, required_nodes(services), [both], incumbents)
+        return holder == elect_node(address, services, [both], incumbents, segment.cordoned)
 
     def _apply_probes(
         self, choice: NodeChoice, node: str, segment: Segment, services: Sequence[AnnouncedService]

@@ -190,7 +190,8 @@ class ElectionState:
                 is_ready=inputs.is_ready,
                 probe_results=report.probe_results._replace(is_deaf=self._is_deaf(report)),
                 is_holding=report.is_holding and now < self._timers.holding_until,
-                is_cordoned=report.is_holding and inputs.is_cordoned,
+                is_cordoned=inputs.is_cordoned,
+                avoids_cordoned=True,
                 has_kube_proxy=inputs.proxy.is_healthy,
             )
         if now < self._timers.starting_until:

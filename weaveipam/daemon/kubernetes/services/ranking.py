@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
@@ -13,23 +14,24 @@ _choose_by_hash = Rendezvous().first
 def elect_node(
     address: str,
     services: Sequence[AnnouncedService],
-    required: frozenset[str] | None,
     ranks: Iterable[frozenset[str]],
     incumbents: Mapping[str, int],
+    cordoned: frozenset[str] = frozenset(),
 ) -> str | None:
     """
     Elects the node for a local address, or returns None if no node is eligible.
 
-    Among the candidates, the incumbents with the highest term come first, then nodes with an endpoint.
-    Rendezvous hashing breaks ties.
+    Among the candidates, the incumbents with the highest term come first, then nodes with an endpoint, and
+    then nodes that are not cordoned. Rendezvous hashing breaks ties.
 
     Args:
         address: The address to announce.
         services: The Services that share the address.
-        required: The only nodes that are eligible, or None if there is no such restriction.
         ranks: Sets of candidates, best first. The first set with an eligible node is used.
         incumbents: The term of each node that holds the address and may keep it.
+        cordoned: The nodes that may be shut down soon.
     """
+    required = required_nodes(services)
     endpoints = frozenset(node for service in services for node in service.endpoints)
     for rank in ranks:
         nodes = rank
@@ -40,10 +42,16 @@ def elect_node(
             nodes = frozenset(name for name in holders if incumbents[name] == latest)
         preferred = nodes & (endpoints if required is None else required)
         if preferred:
-            return _choose_by_hash(address, preferred)
+            return _choose_by_hash(address, preferred - cordoned or preferred)
         if nodes and required is None:
-            return _choose_by_hash(address, nodes)
+            staying = _without(nodes, cordoned) if cordoned else nodes
+            return _choose_by_hash(address, staying or nodes)
     return None
+
+
+@lru_cache(maxsize=64)  # `Rendezvous` keeps a set for each address, so addresses must share the large ones
+def _without(nodes: frozenset[str], others: frozenset[str]) -> frozenset[str]:
+    return nodes - others
 
 
 def required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | None:

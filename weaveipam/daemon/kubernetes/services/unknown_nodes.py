@@ -8,7 +8,7 @@ from ipaddress import ip_network
 from weaveipam.core.protocol.node_profile import Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService, parse_address
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
-from weaveipam.daemon.kubernetes.services.ranking import elect_node, required_nodes
+from weaveipam.daemon.kubernetes.services.ranking import elect_node
 from weaveipam.kube.service_status import Announced
 
 
@@ -71,9 +71,8 @@ class UnknownNodes:
         """Returns the node without a profile that presumably announces a local address, or None."""
         if not self.nodes:
             return None
-        required = required_nodes(services)
         segment = self.segment_of(announced)
         if segment not in self._ranks:
             self._ranks[segment] = [segment & nodes for nodes in (self._in_gossip, self._ready, self._live)]
-        node = elect_node(announced.address, services, required, self._ranks[segment], {})
+        node = elect_node(announced.address, services, self._ranks[segment], {})
         return node if node in self.nodes else None

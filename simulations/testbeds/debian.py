@@ -18,6 +18,9 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+RELEASE = "trixie"
+"""The release that the test beds install."""
+
 _EXCLUDED_DIRECTORIES = ("doc", "info", "locale", "man")
 """The directories under /usr/share that a slim image keeps empty, except for `copyright` files."""
 
@@ -94,6 +97,13 @@ def unpack(
         root.mkdir(parents=True, exist_ok=True)
         for archive in folder.glob("*.deb"):
             _run(["dpkg-deb", "--extract", archive.name, str(root.absolute())], folder)
+
+
+def proxy_variables() -> dict[str, str]:
+    """Returns the environment variables that a new system needs in order to use this machine's proxy."""
+    return {
+        name: os.environ[name] for name in ("http_proxy", "https_proxy", "no_proxy") if name in os.environ
+    }
 
 
 def mirrors(targets: str) -> dict[str, str]:

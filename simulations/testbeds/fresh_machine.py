@@ -18,9 +18,7 @@ import click
 
 from simulations.testbeds import debian
 
-RELEASE = "trixie"
 PREREQUISITES = "ca-certificates make python3-venv"
-_INHERITED_VARIABLES = ("http_proxy", "https_proxy", "no_proxy")
 
 # Use pivot_root rather than chroot, because a process in a chroot cannot create user namespaces.
 _ENTER_SCRIPT = f"""
@@ -55,13 +53,13 @@ def main(command: tuple[str, ...]) -> None:
     """Run COMMAND as root on a new minimal Debian, and exit with its status."""
     if os.geteuid() != 0 or shutil.which("debootstrap") is None:
         sys.exit("This needs root, and debootstrap: apt-get install debootstrap")
-    environ = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
+    environ = debian.proxy_variables()
     environ |= {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder, "root")
-        print(f"Installing Debian {RELEASE} with {PREREQUISITES}", flush=True)
+        print(f"Installing Debian {debian.RELEASE} with {PREREQUISITES}", flush=True)
         try:
-            debian.bootstrap(RELEASE, root)
+            debian.bootstrap(debian.RELEASE, root)
         except subprocess.CalledProcessError as error:
             sys.exit(f"{error}\n{error.stdout}{error.stderr}")
         _copy_checkout(root / "checkout")

@@ -46,7 +46,6 @@ NETWORK_MANAGER = SystemService(
 FIREWALLD = SystemService("firewalld --nofork --nopid --log-target=console", "firewall-cmd --state")
 _DBUS = SystemService("dbus-daemon --system --nofork --nopidfile", "busctl list")
 
-_RELEASE = "trixie"
 _PACKAGES = ("base-files", "dash", "dbus", "firewalld", "grep", "iptables", "network-manager", "systemd")
 _TIMEOUT_S = 60.0
 # Only the network sysctls are writable. A read-only /sys also tells the services not to wait for udev.
@@ -151,11 +150,11 @@ def main() -> None:
     """Unpacks the services, unless that has been done."""
     if SYSTEM.exists():
         return
-    print(f"Unpacking the network services of Debian {_RELEASE} into {SYSTEM}", flush=True)
+    print(f"Unpacking the network services of Debian {debian.RELEASE} into {SYSTEM}", flush=True)
     draft = SYSTEM.with_suffix(".draft")
     shutil.rmtree(draft, ignore_errors=True)
     try:
-        debian.unpack(_RELEASE, _PACKAGES, draft, with_dependencies=True)
+        debian.unpack(debian.RELEASE, _PACKAGES, draft, with_dependencies=True)
     except OSError as error:
         sys.exit(str(error))
     # firewalld looks for these links, which the install script of iptables would create.

@@ -41,7 +41,6 @@ _PROGRAMS = ("debootstrap", "slirp4netns")
 """The binaries that a build requires. Their Debian packages have the same names."""
 _RESOLVER = "10.0.2.3"
 """The address at which slirp4netns forwards DNS queries to the machine's resolver."""
-_PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 _TIMEOUT_S = 3600.0
 _CACHE_BYTES_MAX = 3 * 10**9
 """The size limit for the build cache."""
@@ -142,7 +141,7 @@ def build(say: Callable[[str], None]) -> None:
         docker.environ["DOCKER_BUILDKIT"] = os.environ.get("DOCKER_BUILDKIT", "1")
         arguments = [
             f"BASE={base}",
-            *(f"{name}={os.environ[name]}" for name in _PROXIES if name in os.environ),
+            *(f"{name}={value}" for name, value in debian.proxy_variables().items()),
         ]
         command = ["docker", "build", "--network=host", f"--file={DOCKERFILE}", f"--tag={NAME}", str(ROOT)]
         docker.run([*command, *(f"--build-arg={argument}" for argument in arguments)], _TIMEOUT_S)

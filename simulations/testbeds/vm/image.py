@@ -8,7 +8,6 @@ Each disk is a copy of that system with the current sources, so a change to the 
 from __future__ import annotations
 
 import hashlib
-import os
 import platform
 import shutil
 import subprocess
@@ -20,7 +19,6 @@ from simulations.sources import HOME
 from simulations.testbeds import debian
 from simulations.testbeds.hosts.namespaces import why_unavailable
 
-RELEASE = "trixie"
 QEMU = "qemu-system-x86_64"
 CACHE = HOME / ".cache" / "vm"
 SYSTEM = CACHE / "system"
@@ -81,7 +79,7 @@ def build() -> None:
     """
     shutil.rmtree(CACHE, ignore_errors=True)
     CACHE.mkdir(parents=True)
-    debian.bootstrap(RELEASE, SYSTEM)
+    debian.bootstrap(debian.RELEASE, SYSTEM)
     shutil.copy("/etc/hosts", SYSTEM / "etc")
     shutil.copy(_LOCK, SYSTEM / "root")
     _run_in(SYSTEM, _INSTALL_SYSTEM)
@@ -104,12 +102,12 @@ def write_disk(disk: Path, files: Path) -> None:
 
 
 def _fingerprint() -> str:
-    return hashlib.sha256(f"{RELEASE}{_INSTALL_SYSTEM}{_LOCK.read_text()}".encode()).hexdigest()
+    return hashlib.sha256(f"{debian.RELEASE}{_INSTALL_SYSTEM}{_LOCK.read_text()}".encode()).hexdigest()
 
 
 def _run_in(root: Path, script: str) -> None:
     """Runs a script in a chroot. Its mounts and processes end with it."""
-    environ = [f"{name}={value}" for name, value in os.environ.items() if name.endswith("_proxy")]
+    environ = [f"{name}={value}" for name, value in debian.proxy_variables().items()]
     shell = ["/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", *environ, "sh", "-ec", script]
     _run("unshare", "--mount", "--pid", "--kill-child", f"--root={root}", *shell)
 
@@ -123,7 +121,10 @@ def main() -> None:
     if reason := why_not_buildable():
         print(f"The virtual machine cannot run here: {reason}", file=sys.stderr)
     elif why_not_built():
-        print(f"Installing Debian {RELEASE} into {SYSTEM}: 500 MB on disk, and several minutes", flush=True)
+        print(
+            f"Installing Debian {debian.RELEASE} into {SYSTEM}: 500 MB on disk, and several minutes",
+            flush=True,
+        )
         try:
             build()
         except subprocess.CalledProcessError as error:

@@ -273,14 +273,20 @@ class LargeCluster:
     def routes_all(self) -> bool:
         """Returns whether the worker's kernel routes a sample of pod addresses to their owners."""
         for address, owner in self.mocks.samples.items():
-            (route,) = self._show(f"route get {IPv4Address(address)}")
+            (route,) = self._show(WORKER, f"route get {IPv4Address(address)}")
             if route.get("gateway") != self.hosts[owner]:
                 return False
         return True
 
     def announces_all(self) -> bool:
-        """Returns whether the worker has the addresses of the Services with an endpoint on it."""
-        found = self._show(f"address show to {SERVICE_RANGE}")
+        """
+        Returns whether the Services with an endpoint on the worker are announced.
+
+        The hash can give one to the leader before the worker joins, and the leader then keeps it.
+        """
+        found = [
+            link for name in self.daemons for link in self._show(name, f"address show to {SERVICE_RANGE}")
+        ]
         held = {entry["local"] for link in found for entry in link["addr_info"] if entry}
         return held >= {*self._held[WORKER]}
 
@@ -291,8 +297,8 @@ class LargeCluster:
         references = (json.loads(line)["objectRef"] for line in lines)
         return Counter(f"{it['resource']} {it.get('namespace', '')}/{it.get('name')}" for it in references)
 
-    def _show(self, command: str) -> Any:
-        return json.loads(_ip(self._lab.place(WORKER).namespace, f"-json {command}"))
+    def _show(self, name: str, command: str) -> Any:
+        return json.loads(_ip(self._lab.place(name).namespace, f"-json {command}"))
 
 
 def _ip(namespace: str | None, command: str) -> bytes:

@@ -136,7 +136,8 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
             await until(lambda: gossip.profiles["a"] == encode_profile(profile(1, is_ready=False), 999))
             is_ready.set()
             await loop.poll(profile(1), None, 0)
-            await until(lambda: gossip.profiles["a"] == encode_profile(profile(1, avoids_cordoned=True), 999))
+            expected = profile(1)._replace(avoids_cordoned=True)
+            await until(lambda: gossip.profiles["a"] == encode_profile(expected, 999))
 
 
 async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:

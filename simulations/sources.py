@@ -16,11 +16,11 @@ PACKAGES = ("ring", "simulations", "weaveipam")
 
 @cache
 def commit() -> str:
-    """Returns the Git commit, with `+changes` if the checkout is modified. Empty outside a checkout."""
+    """Returns the Git commit, with `+changes` if more than `docs` is modified. Empty outside a checkout."""
     if not (HOME / ".git").exists() or shutil.which("git") is None:
         return ""
     head = _git("rev-parse", "--short=12", "HEAD")
-    return f"{head}+changes" if head and _git("status", "--porcelain") else head
+    return f"{head}+changes" if head and _git("status", "--porcelain", "--", ":!docs") else head
 
 
 @cache

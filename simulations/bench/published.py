@@ -204,8 +204,9 @@ May 2026.
                 " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns two"
                 " address ranges. A real API server has a Node and a daemon pod for each node, and an"
                 " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
-                " averaged over {0} s while idle. The changes are those of the next table, at most one per"
-                " second."
+                " averaged over {0} s while idle, which can miss [the controller's"
+                " polls](limits.md#size-the-containers) in the two largest clusters. The changes are those of"
+                " the next table, at most one per second."
             ),
             rows=_large_rows(
                 "Large clusters",

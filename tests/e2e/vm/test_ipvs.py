@@ -38,7 +38,7 @@ pytestmark = [*MARKS, pytest.mark.skipif(not find("kube-proxy"), reason="needs `
 
 OTHER, BACKEND = "node-1", "node-2"
 PRESET = "wan"
-"""Under load, an emulated daemon pauses for seconds. With `lan`, its node would count as absent."""
+"""Under load, an emulated daemon pauses for seconds. With `lan`, it could be declared dead."""
 VLAN = 30
 INTERFACE = f"bond0.{VLAN}"
 ADDRESSES = "172.30.0.200", "fd30::200"

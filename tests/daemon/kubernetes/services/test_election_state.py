@@ -12,7 +12,7 @@ from ring.ring import Peer
 from support.failover import Segment
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, NodeProfile, decode_profile, encode_profile
-from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
+from weaveipam.core.protocol.requests.status import GetMembers, MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.election_timers import FIRST_REPORT_TIMEOUT_S
@@ -335,6 +335,21 @@ def disturb(segment: Segment, rng: Random) -> tuple[str, str]:
         case _:
             segment.drain(name, some[0])
     return f"{kind} of {name} or {some}, {seconds:.1f} s until {segment.cluster.now:.1f}", services
+
+
+def test_forwarding_lasts_until_the_previous_daemon_is_dead() -> None:
+    """A suspicion does not end the forwarding of a drained node's connections."""
+    segment = Segment("abc")
+    segment.drain("a", "b")
+    segment.run(5)
+    segment.stop("a")
+
+    while all(it.state is not MemberState.DEAD for it in segment.cluster.answer("b", GetMembers()).members):
+        assert segment.entry("b", "a")["previous"] == "10.0.0.1"
+        segment.run(0.2)
+    segment.run(1)
+
+    assert segment.entry("b", "a")["previous"] is None
 
 
 def test_draining_nodes_whose_endpoints_are_elsewhere() -> None:

@@ -156,3 +156,16 @@ def test_connections_go_on_to_a_running_node(address: str, live: str, previous: 
     made = election("b", live)
 
     assert previous == made.with_previous(elect_all(made, [web("b", address)])[0], "a").previous
+
+
+@pytest.mark.parametrize("process", ["daemon", "routes"])
+@pytest.mark.parametrize(("silent", "previous"), [((), "10.0.0.1"), ((ip_address("10.0.0.1"),), None)])
+def test_forwarding_outlasts_a_stall(process: str, silent: object, previous: str | None) -> None:
+    """The previous node's kernel serves the connections without weaveipam, as long as its link responds."""
+    profiles = {"a": host(1, is_running=process != "routes"), "b": host(2, silent)}
+    stalled = {"a"} if process == "daemon" else set()
+    made = NodeElection(
+        "b", ClusterView({}, profiles.keys() - stalled, profiles, stalled=stalled), PoolRules()
+    )
+
+    assert previous == made.with_previous(elect_all(made, [web("b")])[0], "a").previous

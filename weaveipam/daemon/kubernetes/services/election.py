@@ -139,6 +139,7 @@ class NodeElection:
         if nodes is None or not self._unknown.has_subnets_of(earlier._unknown):
             return None
         nodes |= self.presence.absent ^ earlier.presence.absent
+        nodes |= self.presence.unreachable ^ earlier.presence.unreachable
         if not self.presence.has_own_state_of(earlier.presence):
             nodes.add(self._me)
         addresses = {*self._owners} ^ {*earlier._owners}
@@ -218,7 +219,7 @@ class NodeElection:
         addresses = (
             str(own.ip)
             for link in self._profiles[node].links
-            if link.state != "down" and link.hardware and node not in self.presence.absent
+            if link.state != "down" and link.hardware and node not in self.presence.unreachable
             for own in link.addresses
             if own.version == version and own.network in networks
         )

@@ -81,6 +81,7 @@ class _View(NamedTuple):
 
     hosts: Mapping[str, str]
     live: frozenset[str]
+    stalled: frozenset[str]
     abandoned: frozenset[str]
     is_discovering: bool
     """Whether this daemon is still waiting for the profiles of other nodes."""
@@ -228,6 +229,7 @@ class ElectionState:
         return _View(
             self._members.hosts,
             self._members.live,
+            self._members.stalled,
             frozenset() if is_isolated else self._members.abandoned,
             now < self._timers.discovering_until,
             inputs.services is not None,
@@ -275,6 +277,7 @@ class ElectionState:
             reported=tuple(filter(None, map(canonical, view.node_addresses))),
             gateways=view.gateways,
             abandoned=view.abandoned,
+            stalled=view.stalled,
         )
         return NodeElection(self._name, cluster, view.rules, self._layouts)
 

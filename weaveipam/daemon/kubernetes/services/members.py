@@ -35,6 +35,8 @@ class Members:
         self.profiles: dict[str, NodeProfile | None] = {}
         self.live: frozenset[str] = frozenset()
         """The members that can announce addresses: those alive, or suspected only briefly."""
+        self.stalled: frozenset[str] = frozenset()
+        """The members that have been suspected for longer, but are not dead."""
         self.abandoned: frozenset[str] = frozenset()
         """
         The members that have been dead for so long that no node waits for them any more.
@@ -102,8 +104,8 @@ class Members:
         self.contents[name], self.profiles[name] = content, profile
 
     def _apply_timeouts(self, now: float) -> None:
-        expired = (name for name, at in self._suspects.items() if now >= at)
-        self.live = frozenset(self.hosts).difference(self._dead, expired)
+        self.stalled = frozenset(name for name, at in self._suspects.items() if now >= at)
+        self.live = frozenset(self.hosts).difference(self._dead, self.stalled)
         has_majority = 2 * len(self.live) > len(self.hosts)
         self.abandoned = frozenset(name for name, at in self._dead.items() if now >= at and has_majority)
         deadlines = (*self._suspects.values(), *self._dead.values())

@@ -52,6 +52,8 @@ class ClusterView(NamedTuple):
     """
     The members that have been dead for so long that their addresses are taken over even if they respond.
     """
+    stalled: Collection[str] = ()
+    """The members that have been suspected for too long to be `live`, but are not dead."""
 
 
 class Presence:
@@ -94,6 +96,11 @@ class Presence:
 
         These are dead members that are not deaf, and live members that are paused or have a quiet link.
         """
+        dead = lost.difference(cluster.stalled)
+        self.unreachable = frozenset(
+            name for name in self.absent if name in dead or _has_link(profiles[name], self.quiet)
+        )
+        """The subset of `absent` that may have lost power. On the others, only weaveipam is unresponsive."""
         self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
         self.has_lost_majority = 2 * len(lost) > len(profiles)
         """Whether more than half of the nodes are not alive, as on the minority side of a partition."""

@@ -26,7 +26,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
 
-from simulations.testbeds.hosts.callers import Callers
+from simulations.testbeds.hosts.callers import PAUSE_S, Callers
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.place import within
@@ -248,9 +248,9 @@ class AnnouncingCluster(Closable):
         rule = f"-w -t raw -I PREROUTING -i {UPLINK} -j DROP"
         subprocess.run(["ip", "netns", "exec", self._hosts[name], "iptables", *rule.split()], check=True)
 
-    def callers(self, addresses: Sequence[str]) -> Callers:
+    def callers(self, addresses: Sequence[str], pause_s: float = PAUSE_S) -> Callers:
         """Starts sending continuous traffic from the client host to the given Service addresses."""
-        return Callers(self._client, [(address, PORT) for address in addresses])
+        return Callers(self._client, [(address, PORT) for address in addresses], pause_s)
 
     def reach(self, address: str, port: int = PORT) -> str | None:
         """

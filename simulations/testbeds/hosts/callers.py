@@ -20,19 +20,23 @@ OPEN = 5
 """
 The number of long-lived connections per address. The first successful connections are the ones kept open.
 """
-_PAUSE_S = 0.02
+PAUSE_S = 0.02
+"""The default seconds between two uses of each connection."""
 _TIMEOUT_S = 20.0
 
 
 class Callers(Closable):
     """Client threads that run until `close`. The server must send its name, and then echo its input."""
 
-    def __init__(self, namespace: str, endpoints: Sequence[tuple[str, int]]) -> None:
+    def __init__(
+        self, namespace: str, endpoints: Sequence[tuple[str, int]], pause_s: float = PAUSE_S
+    ) -> None:
         """Starts one thread in the given network namespace for each (address, port) pair."""
         self.responses: dict[str, Counter[str]] = {address: Counter() for address, _ in endpoints}
         """The number of successful new connections, keyed by address and then by server name."""
         self.failures: list[str] = []
         """A message for each connection that has failed."""
+        self._pause_s = pause_s
         self._stop = threading.Event()
         self._threads = [
             threading.Thread(target=within, args=(namespace, partial(self._run_client, endpoint)))
@@ -54,7 +58,7 @@ class Callers(Closable):
     def _run_client(self, endpoint: tuple[str, int]) -> None:
         long_lived: list[socket.socket] = []
         with ExitStack() as stack:
-            while not self._stop.wait(_PAUSE_S):
+            while not self._stop.wait(self._pause_s):
                 long_lived = [connection for connection in long_lived if self._echoes(connection, endpoint)]
                 try:
                     with socket.create_connection(endpoint, _TIMEOUT_S) as connection:

@@ -39,6 +39,8 @@ pytestmark = [*MARKS, pytest.mark.skipif(not find("kube-proxy"), reason="needs `
 OTHER, BACKEND = "node-1", "node-2"
 PRESET = "wan"
 """Under load, an emulated daemon pauses for seconds. With `lan`, it could be declared dead."""
+PAUSE_S = 0.4
+"""The client's pace. At its default, forwarding the packets starves an emulated machine's processes."""
 VLAN = 30
 INTERFACE = f"bond0.{VLAN}"
 ADDRESSES = "172.30.0.200", "fd30::200"
@@ -183,7 +185,7 @@ def mode(request: pytest.FixtureRequest, machine: VirtualMachine, cluster: Annou
 def callers(cluster: AnnouncingCluster, mode: Mode) -> Iterator[Callers]:  # noqa: ARG001 - must be set first
     """A client that has flushed its neighbour cache, and has open connections through the machine."""
     cluster.ip("client", "neighbour", "flush", "all")
-    with cluster.callers(ADDRESSES) as running:
+    with cluster.callers(ADDRESSES, PAUSE_S) as running:
         wait_for_traffic(cluster, running, BACKEND)
         yield running
 
@@ -221,7 +223,7 @@ def test_the_nodes_are_drained(cluster: AnnouncingCluster, callers: Callers) -> 
     drain(cluster, NAME, OTHER)
     wait_for_traffic(cluster, callers, OTHER)
 
-    with cluster.callers(ADDRESSES) as later:
+    with cluster.callers(ADDRESSES, PAUSE_S) as later:
         wait_for_traffic(cluster, later, OTHER)
         drain(cluster, OTHER, NAME)
         wait_for_traffic(cluster, later, BACKEND)

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
 
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
-from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
+from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous, without
 
 _choose_by_hash = Rendezvous().first
 
@@ -44,14 +43,9 @@ def elect_node(
         if preferred:
             return _choose_by_hash(address, preferred - cordoned or preferred)
         if nodes and required is None:
-            staying = _without(nodes, cordoned) if cordoned else nodes
+            staying = without(nodes, cordoned) if cordoned else nodes
             return _choose_by_hash(address, staying or nodes)
     return None
-
-
-@lru_cache(maxsize=64)  # `Rendezvous` keeps a set for each address, so addresses must share the large ones
-def _without(nodes: frozenset[str], others: frozenset[str]) -> frozenset[str]:
-    return nodes - others
 
 
 def required_nodes(services: Sequence[AnnouncedService]) -> frozenset[str] | None:

@@ -26,7 +26,7 @@ class Rendezvous:
         """Returns the node with the lowest hash for an address. `nodes` must not be empty."""
         before, node = self._last.get(address, (frozenset(), ""))
         # If the previous winner is still a candidate, only a newly added node can beat it.
-        names = [node, *_added(before, nodes)] if node in nodes and before else [*nodes]
+        names = [node, *without(nodes, before)] if node in nodes and before else [*nodes]
         if len(names) > 1:
             self.hashes += len(names)
             names = [min(names, key=lambda name: hashlib.sha256(f"{name} {address}".encode()).digest())]
@@ -37,5 +37,6 @@ class Rendezvous:
 
 
 @lru_cache(maxsize=64)  # many addresses have the same candidates
-def _added(before: frozenset[str], nodes: frozenset[str]) -> frozenset[str]:
-    return nodes - before
+def without(nodes: frozenset[str], others: frozenset[str]) -> frozenset[str]:
+    """Returns a difference that addresses share, because `Rendezvous` keeps the candidates of each."""
+    return nodes - others

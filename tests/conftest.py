@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings, strategies
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.conflist import MissingPluginError
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.kubernetes.programs import why_unavailable
 from support import skips
 from weaveipam.daemon.lazy_imports import long_lived_objects
 
@@ -142,6 +143,13 @@ def _new_api_server(folders: pytest.TempPathFactory) -> ApiServer:
     if missing:
         pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
     return ApiServer(folders.mktemp("kubernetes"))
+
+
+@pytest.fixture(scope="session")
+def kubernetes_machine() -> None:
+    """Skips the test, with the reason, if this machine cannot start a cluster."""
+    if reason := why_unavailable():
+        pytest.skip(reason)
 
 
 @pytest.fixture

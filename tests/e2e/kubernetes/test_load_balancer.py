@@ -27,7 +27,7 @@ from support.management import until
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
-DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
+DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 ADDRESSES = ("192.0.2.200", "2001:db8::200")
 GROUP = {
     "apiVersion": "purelb.io/v2",

@@ -18,7 +18,7 @@ from support.management import named, until
 from tools.release import provider
 from tools.release.images import Image
 
-DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
+DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 GROUP = "ipam.cluster.x-k8s.io"
 CONTROLLER = "weaveipam-controller"
 SLOW_S = 120.0

@@ -16,7 +16,7 @@ from simulations.testbeds.kubernetes.node import KUBELET, PROXY, Node
 from simulations.testbeds.kubernetes.observe import ask, objects, pod_allocations, pods
 from simulations.testbeds.kubernetes.steps import kubectl, until
 
-MANIFESTS = Path(__file__).resolve().parents[4] / "deploy" / "kubernetes"
+MANIFESTS = Path(__file__).resolve().parents[3] / "deploy" / "kubernetes"
 PODS_PER_NODE = 3
 OLD_CIDR, NEW_CIDR = "10.32.0.0/13", "10.52.0.0/16"
 OLD_PREFIX = re.compile(r"\b10\.3[2-9]\.\d+\.\d+")

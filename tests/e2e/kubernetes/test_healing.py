@@ -17,7 +17,7 @@ from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.silent_outages import problems
 from support.management import until
 
-DEPLOY = Path(__file__).resolve().parents[4] / "deploy"
+DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 MORE_S = 60.0
 """Seconds beyond the usual patience, which together make two minutes."""
 

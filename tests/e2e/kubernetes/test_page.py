@@ -15,7 +15,7 @@ from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.programs import program
 from support.kubernetes_page import User
 
-ROOT = Path(__file__).resolve().parents[4]
+ROOT = Path(__file__).resolve().parents[3]
 BROWSER = """
 import sys, urllib.parse, urllib.request
 site, _, token = sys.argv[1].partition("#token=")

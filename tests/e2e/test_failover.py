@@ -235,3 +235,20 @@ def test_the_hosts_notice_no_address(cluster: AnnouncingCluster) -> None:
         wait_for()
 
         assert not select.select(monitors, [], [], 0)[0]
+
+
+@pytest.mark.parametrize("mode", ["layer2"], indirect=True)
+@pytest.mark.slow
+def test_probes_end_with_their_source_address(cluster: AnnouncingCluster) -> None:
+    """A node's probes stop claiming an address that it has lost, even while its daemon is down."""
+
+    def has_probe_sockets() -> bool:
+        table = Path("/proc/thread-self/net/packet")
+        return len(within(cluster.daemons[THIRD].plan.place.namespace, table.read_text).splitlines()) > 1
+
+    cluster.wait(has_probe_sockets, "the probes run")
+    cluster.daemons[THIRD].kill()
+
+    cluster.ip(THIRD, "-4", "address", "flush", "dev", "eth0")
+
+    cluster.wait(lambda: not has_probe_sockets(), "the probes have ended")

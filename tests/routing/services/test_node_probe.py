@@ -8,18 +8,20 @@ import select
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from ipaddress import ip_address
 from typing import Any
 
 import pytest
 
-from simulations.testbeds.hosts.namespaces import ping
+from simulations.testbeds.hosts.namespaces import ping, veth
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from support.holding import ip
+from support.management import until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.services.node_probe import NodeProbes, Target
+from weaveipam.routing.services.node_probe import Channel, NodeProbes, Target
 from weaveipam.routing.services.probe_sockets import ProbeSockets, open_prober
 from weaveipam.system.log import PlainLog
 
@@ -117,3 +119,37 @@ def test_a_probe_does_not_claim_the_address_of_the_node(segments: Segments, host
 
         assert select.select([receiver], [], [], PATIENCE_S)[0]
         assert [(source, link_of(host)["address"])] == [*receiver.responses()]
+
+
+def test_probes_follow_a_new_mac_address(host: str, watcher: Watcher) -> None:
+    """Probes tell the neighbours the host's current MAC address, so the host stays reachable."""
+    hardware, source = "02:00:00:00:00:07", str(watcher.targets[0].source)
+    ip(host, f"link set eth0 address {hardware}")
+    later = watcher.now + 20
+
+    watcher.until(lambda: watcher.now > later)
+
+    assert hardware == ip(watcher.other, f"neighbour show {source}")[0]["lladdr"]
+    assert watcher.address in watcher.probes.probe_results.heard
+
+
+@pytest.mark.parametrize("is_ping", [False, True])
+def test_probes_follow_a_recreated_interface(segments: Segments, host: str, *, is_ping: bool) -> None:
+    """A prober keeps working after its interface is deleted and created again, as `ifup` does to a VLAN."""
+    other, address = segments.add("other", 0, 2), ip_address("198.51.100.2")
+    veth(host, "lan", other, "lan")
+    with closing(within(host, lambda: open_prober(Channel("lan", 4, is_ping)))) as prober:
+        ip(host, "link delete lan")
+        veth(host, "lan", other, "lan")
+        for namespace, own in ((host, address - 1), (other, address)):
+            ip(namespace, f"address add {own}/24 dev lan")
+            ip(namespace, "link set lan up")
+        hardware = ip(other, "link show lan")[0]["address"]
+
+        def responds() -> bool:
+            with suppress(OSError):  # a socket reports once that its interface went down
+                prober.probe_host(address, hardware, address - 1)
+                return address in dict(prober.responses())
+            return False
+
+        until(responds)

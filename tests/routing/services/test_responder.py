@@ -16,6 +16,7 @@ from simulations.testbeds.hosts.namespaces import ping, veth
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from support.holding import V4, V6, Node, ip, local
+from support.management import until
 from support.patience import PATIENCE_S
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.cleanup import undo_kernel
@@ -117,6 +118,19 @@ def test_a_cache_entry_is_replaced_and_confirmed(node: Node, client: str, addres
     ip(client, f"neighbour change {address} lladdr {hardware} dev eth0 nud probe")
 
     node.until(lambda: ip(client, f"neighbour show {address}")[0]["state"] == ["REACHABLE"], layer2(address))
+
+
+@pytest.mark.parametrize("choice", [layer2(V4), layer2(V6), local(V4), local(V6)])
+def test_a_new_mac_address_is_announced(node: Node, client: str, choice: Choice) -> None:
+    """A client that sends nothing learns the node's new MAC address, even while the daemon is down."""
+    hardware = "02:00:00:00:00:07"
+    node.reconcile(choice)
+    ip(client, f"neighbour replace {choice.address} lladdr {hardware_of(node.namespace)} dev eth0 nud stale")
+
+    ip(node.namespace, f"link set eth0 address {hardware}")
+    node.read_profile()
+
+    until(lambda: ip(client, f"neighbour show {choice.address}")[0]["lladdr"] == hardware)
 
 
 def test_duplicate_address_detection_fails(node: Node, client: str) -> None:

@@ -98,6 +98,8 @@ class AddressHolder:
         """The addresses with a warning about Calico."""
         self._announced: dict[Address, list[DeviceAddress]] = {}
         """The places of the addresses that stay on this host."""
+        self._hardware: dict[int, str] = {}
+        """The MAC address with which each link's addresses were announced, by device index."""
         self._arp = GratuitousArp(log, last_s=LIFETIME_S + 1.0)
         self._failures: dict[Address, tuple[float, str]] = {}
         """For each address that this node cannot hold, when it may try again and the reason."""
@@ -119,6 +121,7 @@ class AddressHolder:
                 self._end_announcement(address)
         else:
             self._full_pass_at = full_pass_at
+        self._announce_new_hardware(now)
         local = frozenset(self.local)
         return NodeProfile(
             tuple(self.interfaces.links.values()),
@@ -450,6 +453,15 @@ class AddressHolder:
                 self._start_arp(places, now)
             elif address in again:
                 self._start_arp(places, now)
+
+    def _announce_new_hardware(self, now: float) -> None:
+        """Announces the addresses of a link whose MAC address has changed. Routers cache that for hours."""
+        before = self._hardware
+        self._hardware = {index: link.hardware for index, link in self.interfaces.links.items()}
+        if changed := {index for index, _ in self._hardware.items() - before.items()}:
+            for places in self._announced.values():
+                self._start_arp((place for place in places if place.device in changed), now)
+            self._arp.send_due(now)  # `reconcile` does not run while the daemon is down
 
     def _end_announcement(self, address: Address) -> None:
         for place in self._announced.pop(address, ()):

@@ -200,9 +200,14 @@ class Announcer:
             time.sleep(WAIT_S)
 
     def _update_targets(self, holder: AddressHolder) -> None:
-        """Passes the latest probe targets to the probing thread, except those on links that are down."""
-        up = {link.name for link in holder.interfaces.links.values() if link.state != "down"}
-        targets = [target for target in targets_in(self._response) if target.device in up]
+        """
+        Passes the latest probe targets to the probing thread, if their link is up and has their source.
+
+        The daemon's response can be outdated, and a probe must not claim an address that has moved away.
+        """
+        links = (link for link in holder.interfaces.links.values() if link.state != "down")
+        sources = {(link.name, own.ip) for link in links for own in link.addresses}
+        targets = [it for it in targets_in(self._response) if (it.device, it.source) in sources]
         if targets != self._targets:
             self._targets = targets
             self._targets_changed.set()
@@ -339,6 +344,7 @@ class Announcer:
         profile = holder.read_profile(now, reads_addresses=reads_addresses)
         if reads_addresses:
             self._read_at, self._reusable_until = now, -math.inf
+            self._update_targets(holder)
         # The host can acquire a Service address as its own while the daemon is down.
         own, self.own = self.own, holder.assigned.own
         if self.ports is not None and self.own != own:

@@ -162,16 +162,22 @@ class PingSocket:
     """Sends ICMP echo requests in one IP version on one device, and receives the replies."""
 
     def __init__(self, device: str, version: int) -> None:
+        self._name = device
         self._format = ECHO_FORMATS[version]
         with ExitStack() as stack:
             kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
             self._socket = stack.enter_context(socket.socket(FAMILIES[version], kind, self._format.protocol))
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
+            self._bind()
             self.close = stack.pop_all().close
+
+    def _bind(self) -> None:
+        """Binds the socket to the device that has the name now. A recreated device has another index."""
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._name.encode())
 
     def probe_host(self, address: Address, _hardware: str, _source: Address, /) -> None:
         """Sends one echo request."""
         with suppress(OSError):  # no route, or a local firewall: the probe counts as lost
+            self._bind()
             self._socket.sendto(self._format.request(), (str(address), 0))
 
     def responses(self) -> Iterator[tuple[Address, str]]:
@@ -202,9 +208,18 @@ class ProbeSockets:
             )
             if only_replies or not self._is_arp:
                 self._attach_filter(_ONLY_REPLIES if self._is_arp else _ONLY_ADVERTISEMENTS)
-            self._link.bind((self._name, ARP if self._is_arp else IPV6))
-            self._hardware: bytes = self._link.getsockname()[4]
+            self._bind()
             self.close = stack.pop_all().close
+
+    def _bind(self) -> bytes:
+        """
+        Binds the socket to the device that has the name now, and returns that device's MAC address.
+
+        Every probe calls this, because its receivers send this host's traffic to the MAC address in the
+        probe, and a bridge or bond can change its MAC address while it stays up.
+        """
+        self._link.bind((self._name, ARP if self._is_arp else IPV6))
+        return bytes(self._link.getsockname()[4])
 
     def listen_for(self, addresses: Collection[Address]) -> None:
         """Drops ARP packets in the kernel unless their sender is within the span of all addresses so far."""
@@ -231,7 +246,8 @@ class ProbeSockets:
             return
         # The response to a solicitation without a source address is multicast, and would redirect our clients
         # to the other host. So send an ordinary solicitation.
-        packet = struct.pack("!B7x", SOLICITATION) + address.packed + SOURCE_OPTION + self._hardware
+        own_hardware = self._bind()
+        packet = struct.pack("!B7x", SOLICITATION) + address.packed + SOURCE_OPTION + own_hardware
         kind, group = socket.SOCK_RAW | socket.SOCK_NONBLOCK, IPv6Address(solicited_group(address))
         # If the queue is full, or the device has no source address yet, the probe counts as lost.
         with suppress(OSError), socket.socket(socket.AF_INET6, kind, socket.IPPROTO_ICMPV6) as sender:
@@ -245,16 +261,17 @@ class ProbeSockets:
 
         If `hardware` is empty, this sends an ordinary broadcast or multicast request from `source`.
         """
+        own_hardware = self._bind()
         if self._is_arp:
             # Without a sender address, a node that is configuring its own address would take the request
             # for a conflict, and stay offline (RFC 5227, section 2.1.1).
             packet = ARP_PACKET.pack(
-                ETHERNET, IP, 6, 4, REQUEST, self._hardware, source.packed, bytes(6), address.packed
+                ETHERNET, IP, 6, 4, REQUEST, own_hardware, source.packed, bytes(6), address.packed
             )
             broadcast = BROADCAST
         else:
             group = solicited_group(address)
-            body = address.packed + (b"" if source.is_unspecified else SOURCE_OPTION + self._hardware)
+            body = address.packed + (b"" if source.is_unspecified else SOURCE_OPTION + own_hardware)
             packet = ndp_packet(SOLICITATION, source.packed, address.packed if hardware else group, body)
             broadcast = multicast_hardware(group)
         with suppress(ValueError):  # a malformed MAC address from a damaged profile: that node never responds

@@ -47,7 +47,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: test-vm test-arm64
+.PHONY: test-nightly test-vm test-arm64
 .PHONY: netbox nomad network-services sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
@@ -80,6 +80,12 @@ test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## run
 
 test-fresh: $(VENV)/installed ## run the demo and tests on a minimal Debian (needs root and debootstrap)
 	@exec $(BIN)/python -m simulations.testbeds.fresh_machine make demo test
+
+# A test is skipped if the product that it needs cannot be installed.
+test-nightly: $(VENV)/dev $(VENV)/installed ## run the nightly tests, except those of test-vm (takes hours)
+	@$(MAKE) image ARGS=--if-possible
+	$(MAKE) --keep-going netbox nomad network-services || true
+	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly --ignore=tests/e2e/vm $(ARGS)
 
 # The tests run one at a time, because an emulated machine needs a whole core.
 test-vm: $(VENV)/dev $(VENV)/installed ## run the tests on Debian's stock kernel (needs root and QEMU)
@@ -138,28 +144,8 @@ bench-scale: $(VENV)/installed ## measure what scale.md lacks (takes hours); ARG
 sim: $(VENV)/installed ## simulate a cluster with random faults; ARGS="run --seeds 1-100", ARGS=list
 	@exec $(BIN)/python -m simulations $(or $(ARGS),run)
 
-# Uses different seeds each day. `support.defects` plants each known defect, and prints seeds that detect it.
-sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly tests (takes hours)
-	@first=$$(($$(date +%s) / 86400 * 1000))
-	for part in $(PARTS); do
-	  case $$part in
-	    seeds) $(BIN)/python -m simulations run --seeds "$$first-$$((first + 999))" ;;
-	    tests)
-	      $(MAKE) image ARGS=--if-possible
-	      $(MAKE) netbox || true
-	      $(MAKE) nomad || true
-	      $(MAKE) network-services || true
-	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly --ignore=tests/e2e/vm ;;
-	    vm) $(MAKE) test-vm ;;
-	    arm64) $(MAKE) test-arm64 ;;
-	    fresh) $(MAKE) test-fresh ;;
-	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
-	    coverage) $(MAKE) coverage ;;
-	    *)
-	      echo "Unknown part '$$part'. Choose from seeds, tests, vm, arm64, fresh, defects, coverage." >&2
-	      exit 1 ;;
-	  esac
-	done
+sim-nightly: $(VENV)/dev $(VENV)/installed ## run or continue 1,000 seeds and the nightly tests (takes hours)
+	@PYTHONPATH=tests/lib exec $(BIN)/python -m tools.nightly $(PARTS) $(ARGS)
 
 wheel: $(VENV)/compiler $(VENV)/installed ## build dist/weaveipam-*.whl for Linux on x86_64 and aarch64
 	@rm -rf dist

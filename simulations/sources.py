@@ -6,6 +6,7 @@ import hashlib
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
@@ -30,11 +31,27 @@ def identity() -> str:
 
     Two processes produce the same run from a seed only if this value is the same in both.
     """
+    return _describe(path for package in PACKAGES for path in (HOME / package).rglob("*.py"))
+
+
+@cache
+def fingerprint() -> str:
+    """Returns the Python version and a hash of all files that tests and benchmarks run."""
+    directories = (*PACKAGES, "cni", "deploy", "requirements", "tests", "tools")
+    return _describe(
+        path
+        for directory in directories
+        for path in (HOME / directory).rglob("*")
+        if path.is_file() and path.suffix not in {".md", ".pyc"}
+        if not path.is_relative_to(HOME / "cni" / "bin")
+    )
+
+
+def _describe(files: Iterable[Path]) -> str:
     digest = hashlib.sha256()
-    for package in PACKAGES:
-        for path in sorted((HOME / package).rglob("*.py")):
-            digest.update(f"{path.relative_to(HOME)}\n".encode())
-            digest.update(hashlib.sha256(path.read_bytes()).digest())
+    for path in sorted(files):
+        digest.update(f"{path.relative_to(HOME)}\n".encode())
+        digest.update(hashlib.sha256(path.read_bytes()).digest())
     return f"sources {digest.hexdigest()[:12]} on Python {sys.version_info.major}.{sys.version_info.minor}"
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 import time
+import zlib
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
@@ -18,8 +19,10 @@ from simulations.bench.bench import FailedError
 from simulations.bench.page import missed_targets, render_table
 from simulations.bench.published import BENCHMARK_ALIASES, benchmarks_page, scale_page
 from simulations.bench.results import BenchmarkRun, Entry, FleetRun, Results, Table
+from simulations.checkpoint import Checkpoint
 from simulations.options import CommandError, examples, names_option
 from simulations.simulator.session import EXIT_INTERRUPTED
+from simulations.sources import fingerprint
 
 PAGE = Path("docs/reference/benchmarks.md")
 SCALE_PAGE = Path("docs/reference/scale.md")
@@ -40,7 +43,7 @@ def _measurement_names() -> Collection[str]:
 
 
 @examples(
-    "bench                                   # run all benchmarks (about an hour)",
+    "bench                                   # run the published benchmarks (90 minutes)",
     "bench --only cni,ring                   # run only these benchmarks",
     "bench --only ''                         # only regenerate the report",
     "bench --share 0.1 --out /tmp/b.md       # get a rough result in another file",
@@ -50,8 +53,9 @@ def _measurement_names() -> Collection[str]:
     "--only",
     metavar="NAME,...",
     callback=names_option("benchmark", lambda: [*_benchmark_names(), *BENCHMARK_ALIASES]),
-    help="Run only these benchmarks. Default: all.",
+    help="Run only these benchmarks. Default: those that the manual publishes.",
 )
+@click.option("--again", is_flag=True, help="Start over, instead of continuing an unfinished run.")
 @click.option(
     "--share",
     type=click.FloatRange(min=0, min_open=True),
@@ -67,27 +71,53 @@ def _measurement_names() -> Collection[str]:
     show_default=True,
     help="The Markdown report to write. The full results are saved next to it as JSON.",
 )
-def bench(*, only: list[str] | None, share: float, out: Path) -> None:
+def bench(*, only: list[str] | None, again: bool, share: float, out: Path) -> None:
     """
     Benchmark real daemons, and compare them with other programs.
 
     The command prints the results. The JSON file keeps the latest results of each benchmark, and the Markdown
-    report summarizes them.
+    report summarizes them. After an interruption or a failure, the same command runs only the remaining
+    benchmarks, unless the code has changed.
     """
     if not out.parent.is_dir():
         raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
     results = _load_results(out.with_suffix(".json"), BenchmarkRun)
-    chosen = _benchmark_names() if only is None else {BENCHMARK_ALIASES.get(name, name) for name in only}
-    status = _run_jobs(
-        (_run_benchmark(name, share) for name in _benchmark_names() if name in chosen), results
-    )
+    chosen = _choose_benchmarks(only)
+    # Each selection has its own file, so that measuring one part does not discard the progress of a full run.
+    checkpoint = Checkpoint(out.with_suffix(f".{zlib.crc32(' '.join(chosen).encode()):08x}.progress"))
+    checkpoint.start(f"{fingerprint()}, share {share}", again=again)
+
+    def remaining() -> list[str]:
+        completed = checkpoint.completed() & {run.name for run in results}
+        return [name for name in chosen if name not in completed]
+
+    def jobs() -> Iterator[Iterator[BenchmarkRun]]:
+        for name in remaining():
+            _print_progress(f"{len(remaining())} of {len(chosen)} remaining: {', '.join(remaining())}")
+            yield _run_benchmark(name, share, checkpoint)
+
+    status = _run_jobs(jobs(), results)
     out.write_text(benchmarks_page([*results]))
+    if names := ", ".join(remaining()):
+        _print_progress(f"remaining: {names}. Repeat the command to continue, or add --again to start over")
+    else:
+        checkpoint.finish()
     sys.exit(status)
 
 
-def _run_benchmark(name: str, share: float) -> Iterator[BenchmarkRun]:
+def _choose_benchmarks(only: Collection[str] | None) -> list[str]:
+    """Returns the names of the benchmarks that `--only` selects, in running order."""
+    from simulations.bench.registry import BENCHMARKS  # noqa: PLC0415 - keeps --help fast
+
+    if only is None:
+        return [name for name, benchmark in BENCHMARKS.items() if benchmark.is_published]
+    names = {BENCHMARK_ALIASES.get(name, name) for name in only}
+    return [name for name in BENCHMARKS if name in names]
+
+
+def _run_benchmark(name: str, share: float, checkpoint: Checkpoint) -> Iterator[BenchmarkRun]:
     """
-    Runs one benchmark, yields its result, and then prints its tables.
+    Runs one benchmark, and yields its result. Then records the progress and prints the tables.
 
     This is a generator so that `_run_jobs` can treat it like the series of runs that `scale` produces.
     """
@@ -96,6 +126,7 @@ def _run_benchmark(name: str, share: float) -> Iterator[BenchmarkRun]:
 
     result = run_benchmark(name, BENCHMARKS[name], share, _print_progress)
     yield result
+    checkpoint.complete(name)
     _print_tables(result.tables)
 
 

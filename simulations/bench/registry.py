@@ -56,31 +56,33 @@ class Benchmark:
     title: str
     """A few words that describe what the benchmark measures."""
     measure: Measure
+    is_published: bool = False
+    """Whether the manual shows the results. Other benchmarks run only if `--only` names them."""
 
 
 BENCHMARKS: Mapping[str, Benchmark] = {
-    "cni": Benchmark("ADD and DEL", cni.measure),
-    "podnet": Benchmark("Pod network setup", podnet.measure),
-    "data-path": Benchmark("Traffic between pods", data_path.measure),
+    "cni": Benchmark("ADD and DEL", cni.measure, is_published=True),
+    "podnet": Benchmark("Pod network setup", podnet.measure, is_published=True),
+    "data-path": Benchmark("Traffic between pods", data_path.measure, is_published=True),
     "allocating": Benchmark("Cost of an allocation", allocation_cost.measure),
     "pools": Benchmark("Many pools in the daemon", pool_costs.measure),
-    "pausing": Benchmark("Allocation stalls", stalls.measure),
+    "pausing": Benchmark("Allocation stalls", stalls.measure, is_published=True),
     "history": Benchmark("Allocation history", history.measure),
-    "backup": Benchmark("Backup and restore", backups.measure),
+    "backup": Benchmark("Backup and restore", backups.measure, is_published=True),
     "calling": Benchmark("gRPC compared with HTTP", grpc.measure),
     "inside": Benchmark("Daemon internals", daemon_internals.measure),
     "ring": Benchmark("Ring operations", ring.measure),
-    "rushing": Benchmark("Mass pod start", mass_start.measure),
+    "rushing": Benchmark("Mass pod start", mass_start.measure, is_published=True),
     "outage": Benchmark("Power failure", outage.measure),
     "moving": Benchmark("Address transfers", transfers.measure),
     "dividing": Benchmark("Pool fragmentation", blocks.measure),
     "claiming": Benchmark("Cluster API claims", claims.measure),
     "balancing": Benchmark("LoadBalancer address assignment", services.measure),
-    "failover": Benchmark("LoadBalancer failover", failover.measure),
-    "metallb": Benchmark("Beside MetalLB", beside_metallb.measure),
-    "watching": Benchmark("API server load", api_load.measure),
-    "api-writes": Benchmark("Writes to the API server", api_writes.measure),
-    "large-clusters": Benchmark("Large clusters", large_clusters.measure),
+    "failover": Benchmark("LoadBalancer failover", failover.measure, is_published=True),
+    "metallb": Benchmark("Beside MetalLB", beside_metallb.measure, is_published=True),
+    "watching": Benchmark("API server load", api_load.measure, is_published=True),
+    "api-writes": Benchmark("Writes to the API server", api_writes.measure, is_published=True),
+    "large-clusters": Benchmark("Large clusters", large_clusters.measure, is_published=True),
     "noting": Benchmark("Node updates", node_changes.measure),
     "leading": Benchmark("Controller leader change", many_pools.new_leader),
     "instances": Benchmark("Many NetworkInstances", many_pools.more_instances),
@@ -89,6 +91,6 @@ BENCHMARKS: Mapping[str, Benchmark] = {
     "gossiping": Benchmark("ADD under gossip load", gossip_load.measure),
     "flood": Benchmark("ADD during a datagram flood", flood.measure),
     "sealing": Benchmark("Encryption", encryption.measure),
-    "footprint": Benchmark("Resource usage", footprint.measure),
+    "footprint": Benchmark("Resource usage", footprint.measure, is_published=True),
 }
 """All benchmarks in running order, keyed by the name that `--only` accepts."""

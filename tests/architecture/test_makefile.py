@@ -62,6 +62,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "test",
         "test-all",
         "test-fresh",
+        "test-nightly",
         "test-vm",
         "test-arm64",
         "coverage",

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from simulations.bench.cli import PAGE
+from simulations.bench.registry import BENCHMARKS
 from simulations.bench.results import BenchmarkRun, Results
 from simulations.cli import program
 
@@ -27,6 +29,33 @@ def test_parts_are_renewed_one_by_one(tmp_path: Path) -> None:
 
     assert [result.name for result in Results(out.with_suffix(".json"), BenchmarkRun)] == ["ring", "sealing"]
     assert out.read_text().startswith("# Benchmarks")
+
+
+@pytest.mark.slow
+def test_an_interrupted_run_continues(tmp_path: Path) -> None:
+    """An interrupted run names the remaining parts, and the same command then measures only those."""
+    command = ["bench", "--only", "ring,sealing", "--share", "0.01", "--out", str(tmp_path / "b.md")]
+    with subprocess.Popen([sys.executable, "-m", "simulations", *command], stderr=subprocess.PIPE) as first:
+        assert first.stderr is not None
+        assert any(b"sealing: Encryption" in line for line in first.stderr)
+        first.terminate()
+        assert b"remaining: sealing. Repeat the command" in first.stderr.read()
+
+    second = CliRunner().invoke(program, command)
+
+    assert (130, 0) == (first.returncode, second.exit_code)
+    assert "## One datagram" in second.stdout
+    assert "## Changes of the ring" not in second.stdout
+    assert [run.name for run in Results(tmp_path / "b.json", BenchmarkRun)] == ["ring", "sealing"]
+    assert (tmp_path / "b.md").read_text().startswith("# Benchmarks")
+    assert not [*tmp_path.glob("*.progress")]
+
+
+def test_the_default_parts_are_the_published_ones() -> None:
+    """A full run measures exactly the parts whose results the manual has."""
+    stored = Results(Path(__file__).parents[3] / PAGE.with_suffix(".json"), BenchmarkRun)
+
+    assert {run.name for run in stored} == {name for name, part in BENCHMARKS.items() if part.is_published}
 
 
 @pytest.mark.nightly

@@ -20,6 +20,7 @@ from simulations.bench.large_clusters import run_with_hosts
 from simulations.bench.results import Row, Table
 from simulations.scale.large_cluster import LEADER, PATIENCE_S, SERVICE_POOL, SERVICE_RANGE, LargeCluster
 from simulations.testbeds.hosts.namespaces import Lab
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.config.config import load
 from weaveipam.controller.manager import in_background
 from weaveipam.controller.pools.deletion import POOLS
@@ -73,9 +74,12 @@ async def _measure(bench: Bench, count: int, directory: Path, lab: Lab) -> dict[
 
         async def set_ranges(ranges: Sequence[str]) -> None:
             await cluster.client.patch(POOLS, SERVICE_POOL, {"spec": {"ranges": ranges}})
-            async with asyncio.timeout(PATIENCE_S):
-                while await _count_service_ranges(cluster) != len(ranges):  # noqa: ASYNC110 - no signal
-                    await asyncio.sleep(0.2)
+            await async_wait_until(
+                lambda: _count_service_ranges(cluster),
+                accept=lambda count: count == len(ranges),
+                timeout_s=PATIENCE_S,
+                pause_s=0.2,
+            )
             clients.note_revision()
 
         operations: dict[str, Callable[[], Awaitable[None]]] = {

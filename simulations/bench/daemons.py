@@ -13,6 +13,7 @@ from ring.address import Family, Range, parse_address
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonError, DaemonPlan, HttpError
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -97,14 +98,16 @@ def start(daemon: Daemon) -> float:
     Raises:
         DaemonError: the daemon did not become ready.
     """
+
+    def is_ready() -> bool:
+        daemon.assert_running()
+        return daemon.ask("GET", "/readyz") is not None
+
     began = time.perf_counter()
     daemon.start()
-    while time.perf_counter() - began < _READY_S_MAX:
-        with suppress(OSError, HttpError):
-            daemon.ask("GET", "/readyz")
-            return time.perf_counter() - began
-        daemon.assert_running()
-        time.sleep(POLL_S)
+    with suppress(WaitTimeoutError):
+        wait_until(is_ready, ignoring=(OSError, HttpError), timeout_s=_READY_S_MAX, pause_s=POLL_S)
+        return time.perf_counter() - began
     raise DaemonError(f"{daemon.name} is not ready after {_READY_S_MAX:g} s:\n{daemon.log_tail()}")
 
 

@@ -22,6 +22,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -34,6 +35,7 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, define
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.client import internal_client
 from weaveipam.controller.machine_claims import cluster_api
 from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES
@@ -336,12 +338,11 @@ def _is_ready(item: Object) -> bool:
 
 async def _wait_for_allocations(daemon: Daemon, count: int) -> None:
     """Waits until the daemon has at least `count` allocations."""
-    async with (
-        asyncio.timeout(TIMEOUT_S),
-        aclosing(internal_client.InternalClient(str(daemon.socket))) as client,
-    ):
-        while len(await client.ask("GET", "/v1/allocations")) < count:  # noqa: ASYNC110 - polls another process
-            await asyncio.sleep(0.25)
+    async with aclosing(internal_client.InternalClient(str(daemon.socket))) as client:
+        read = partial(client.ask, "GET", "/v1/allocations")
+        await async_wait_until(
+            read, accept=lambda found: len(found) >= count, timeout_s=TIMEOUT_S, pause_s=0.25
+        )
 
 
 async def _cpu_per_object(

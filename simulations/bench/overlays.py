@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
 from base64 import b64encode
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
@@ -20,6 +19,7 @@ from simulations.testbeds.hosts.namespaces import ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.routed_cluster import POD_MTU, RoutedCluster
 from simulations.testbeds.hosts.segments import UPLINK, Segments
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 CIDR = "10.32.0.0/16"
 _ETCD = "172.30.0.254:2379"
@@ -111,11 +111,10 @@ def _connected(pods: list[Endpoint]) -> list[Endpoint]:
 
 
 def _wait(condition: Callable[[], object], failure: str) -> None:
-    deadline = time.monotonic() + _START_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise FailedError(failure)
-        time.sleep(0.2)
+    try:
+        wait_until(condition, timeout_s=_START_S)
+    except WaitTimeoutError as error:
+        raise FailedError(failure) from error
 
 
 def _ip(namespace: str, command: str) -> None:

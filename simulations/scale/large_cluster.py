@@ -16,7 +16,6 @@ import json
 import shutil
 import socket
 import subprocess
-import time
 import tomllib
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection
@@ -47,6 +46,7 @@ from simulations.testbeds.installation import (
     install_controller,
     schedule,
 )
+from simulations.testbeds.waiting import WaitTimeoutError, async_wait_until
 from weaveipam.config.pools import parse_pools
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client
@@ -261,14 +261,18 @@ class LargeCluster:
         Raises:
             DaemonError: the node's daemon has exited, or time ran out.
         """
-        daemon, deadline = self.daemons[name], time.monotonic() + PATIENCE_S
-        while time.monotonic() < deadline:
+        daemon = self.daemons[name]
+
+        async def probe() -> object:
             daemon.assert_running()
-            with suppress(OSError, HttpError):
-                if await asyncio.to_thread(condition):
-                    return
-            await asyncio.sleep(poll_s)
-        raise DaemonError(f"timed out waiting on {name} until {what}:\n{daemon.log_tail()}")
+            return await asyncio.to_thread(condition)
+
+        try:
+            await async_wait_until(
+                probe, what, ignoring=(OSError, HttpError), timeout_s=PATIENCE_S, pause_s=poll_s
+            )
+        except WaitTimeoutError as error:
+            raise DaemonError(f"timed out waiting on {name} until {what}:\n{daemon.log_tail()}") from error
 
     def routes_all(self) -> bool:
         """Returns whether the worker's kernel routes a sample of pod addresses to their owners."""

@@ -10,15 +10,16 @@ import os
 import shutil
 import signal
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Self
 
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 from weaveipam.kube.access import from_kubeconfig
 
 ADMISSION_PLUGINS = "NodeRestriction,OwnerReferencesPermissionEnforcement"
@@ -109,14 +110,16 @@ class ApiServer:
             *self._flags,
             *flags,
         )
-        deadline = time.monotonic() + START_S
-        while not self._is_ready():
-            has_exited = self._processes["kube-apiserver"].poll() is not None
-            if has_exited or time.monotonic() > deadline:
-                self.stop()
-                log_tail = (self._folder / "kube-apiserver.log").read_text()[-1000:]
-                raise RuntimeError(f"kube-apiserver {'exited' if has_exited else 'is not ready'}: {log_tail}")
-            time.sleep(0.1)
+        process = self._processes["kube-apiserver"]
+        failure = "is not ready"
+        with suppress(WaitTimeoutError):
+            wait_until(lambda: self._is_ready() or process.poll() is not None, timeout_s=START_S, pause_s=0.1)
+            if process.poll() is None:
+                return
+            failure = "exited"
+        self.stop()
+        log_tail = (self._folder / "kube-apiserver.log").read_text()[-1000:]
+        raise RuntimeError(f"kube-apiserver {failure}: {log_tail}")
 
     def stop(self) -> None:
         """Stops the API server. etcd keeps running, so the stored objects survive."""

@@ -18,7 +18,6 @@ import subprocess
 import sys
 import tarfile
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -35,6 +34,7 @@ from simulations.testbeds.kubernetes.node_namespaces import (
 )
 from simulations.testbeds.kubernetes.processes import Records, spawn
 from simulations.testbeds.kubernetes.programs import find, program
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 IMAGE = "busybox"
 PROGRAMS = {"dockerd": "docker.io", "busybox": "busybox-static", "containerd": "containerd", "runc": "runc"}
@@ -298,13 +298,11 @@ def _is_listening(path: Path) -> bool:
 
 def _wait(condition: Callable[[], bool], what: str, log: Path) -> None:
     """Polls a condition until it is true. On timeout, raises `DockerError` with `what` and the log's end."""
-    deadline = time.monotonic() + READY_TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise DockerError(
-                f"{what} after {READY_TIMEOUT_S:g} s; {log} ends with:\n{log.read_text()[-2000:]}"
-            )
-        time.sleep(0.1)
+    try:
+        wait_until(condition, timeout_s=READY_TIMEOUT_S, pause_s=0.1)
+    except WaitTimeoutError as error:
+        log_tail = log.read_text()[-2000:]
+        raise DockerError(f"{what} after {READY_TIMEOUT_S:g} s; {log} ends with:\n{log_tail}") from error
 
 
 if __name__ == "__main__":

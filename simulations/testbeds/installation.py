@@ -7,7 +7,6 @@ Service's EndpointSlice and the DaemonSet's status.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.kube.client import (
     CONFIG_MAPS,
     DAEMON_SETS,
@@ -32,8 +32,6 @@ NAMESPACE = "kube-system"
 ACCOUNT = "weaveipam"
 MANIFESTS = Path("deploy/kubernetes").absolute()
 """The manifest directory. Tests and benchmarks are expected to start in the root of the checkout."""
-SERVED_S = 60.0
-"""Seconds to wait for the API server to start serving a new CRD."""
 
 _ACCOUNTS = Kind("serviceaccounts")
 _RBAC = "rbac.authorization.k8s.io"
@@ -123,26 +121,21 @@ async def define(client: Client, *definitions: dict[str, Any]) -> None:
     Creates any missing CRDs, and waits until the API server serves them.
 
     Raises:
-        TimeoutError: a CRD is still not served after `SERVED_S` seconds.
+        TimeoutError: a CRD was not served in time.
     """
     for definition in definitions:
         with contextlib.suppress(ExistsError):  # reuse it, because deleting a CRD is slow
             await client.create(DEFINITIONS, definition)
-    async with asyncio.timeout(SERVED_S):
-        for definition in definitions:
-            spec = (await client.get(DEFINITIONS, definition["metadata"]["name"]))["spec"]
-            for version in spec["versions"]:
-                kind = Kind(spec["names"]["plural"], spec["group"], version["name"])
-                while version["served"] and not await _is_served(client, kind):  # noqa: ASYNC110 - must poll
-                    await asyncio.sleep(0.05)
+    for definition in definitions:
+        spec = (await client.get(DEFINITIONS, definition["metadata"]["name"]))["spec"]
+        for version in spec["versions"]:
+            if version["served"]:
+                await wait_served(client, Kind(spec["names"]["plural"], spec["group"], version["name"]))
 
 
-async def _is_served(client: Client, kind: Kind) -> bool:
-    try:
-        await client.listing(kind)
-    except NotFoundError:
-        return False
-    return True
+async def wait_served(client: Client, kind: Kind) -> None:
+    """Waits until the API server serves a resource kind."""
+    await async_wait_until(lambda: client.listing(kind), f"{kind.plural} are served", ignoring=NotFoundError)
 
 
 def claims_definition() -> dict[str, Any]:

@@ -7,11 +7,11 @@ They run in a chroot with its own D-Bus, and without systemd or udev, so a test 
 
 from __future__ import annotations
 
+import operator
 import shutil
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from simulations.sources import HOME
 from simulations.testbeds import debian
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.waiting import wait_until
 
 SYSTEM = HOME / ".cache" / "network-services"
 
@@ -108,17 +109,18 @@ class NetworkServices(Closable):
         self.wait_ready(service)
 
     def wait_ready(self, service: SystemService) -> None:
-        """Waits until a service has applied its configuration. Raises `ServiceError` if it never does."""
-        deadline = time.monotonic() + _TIMEOUT_S
-        while True:
+        """Waits until a service has applied its configuration. Raises `ServiceError` if it exits."""
+
+        def find_error() -> ServiceError | None:
             try:
                 self.run(service.readiness)
-            except ServiceError:
-                if time.monotonic() > deadline or self._processes[service].poll() is not None:
+            except ServiceError as error:
+                if self._processes[service].poll() is not None:
                     raise
-                time.sleep(0.2)
-            else:
-                return
+                return error
+            return None
+
+        wait_until(find_error, f"`{service.readiness}` succeeds", accept=operator.not_, timeout_s=_TIMEOUT_S)
 
     def stop(self, service: SystemService) -> None:
         """Stops a service if it is running, and waits until it has exited."""

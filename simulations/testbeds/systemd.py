@@ -16,6 +16,7 @@ import sysconfig
 import time
 import uuid
 from abc import abstractmethod
+from functools import partial
 from pathlib import Path
 
 import weaveipam
@@ -24,6 +25,7 @@ from simulations.testbeds.hosts.namespaces import SWITCH, Lab
 from simulations.testbeds.kubernetes import cgroups
 from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWNS, in_network
 from simulations.testbeds.kubernetes.processes import Records, spawn, wait_for_exit
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 INTERFACE = "host0"
 """The name of a host's interface."""
@@ -104,14 +106,13 @@ class LinuxHost(Closable):
 
     def repeat(self, commands: str) -> str:
         """Repeats `run` until it succeeds. On timeout, raises `HostError` with the end of the journal."""
-        deadline = time.monotonic() + _TIMEOUT_S
-        while True:
-            try:
-                return self.run(commands)
-            except HostError as error:
-                if time.monotonic() > deadline:
-                    raise HostError(f"{error}\n{self.run('journalctl --lines=50')}") from None
-            time.sleep(0.5)
+        run = partial(self.run, commands)
+        try:
+            return wait_until(
+                run, accept=lambda _: True, ignoring=HostError, timeout_s=_TIMEOUT_S, pause_s=0.5
+            )
+        except WaitTimeoutError as error:
+            raise HostError(f"{error.last}\n{self.run('journalctl --lines=50')}") from None
 
     def write(self, path: str, text: str) -> None:
         """Writes a file under `root`, and creates its directory."""

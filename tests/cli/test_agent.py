@@ -26,6 +26,7 @@ from cni.install import program_path
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Process
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import wait_until
 from support.patience import PATIENCE_S
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.sync_transport import Transport
@@ -95,10 +96,7 @@ class Agent:
 
     def wait(self, holds: Callable[[], bool]) -> None:
         """Waits until a condition is true."""
-        deadline = time.monotonic() + PATIENCE_S
-        while not holds():
-            assert time.monotonic() < deadline, self.log()
-            time.sleep(0.05)
+        wait_until(holds, pause_s=0.05, details=self.log)
 
     def fails(self, *more: str) -> tuple[int, str]:
         """Exit status and standard error of a start that must fail."""

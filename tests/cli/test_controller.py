@@ -21,10 +21,10 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import install_controller, schedule
+from simulations.testbeds.waiting import async_wait_until
 from support.clock import AdvancingClock
 from support.loopback import own_place
 from support.manager import managing
-from support.manager import until as until_true
 from support.patience import PATIENCE_S
 from weaveipam.controller import main
 from weaveipam.controller.leader_election import LEASE_S, RETRY_S
@@ -125,20 +125,13 @@ class Candidate:
             while not await holds():
                 before = await lease(self._admin)
                 self.clock.advance(RETRY_S)
-                await until(partial(is_renewed, before))
+                await async_wait_until(partial(is_renewed, before))
                 await asyncio.sleep(0.05)  # it gets the answer, and begins its next wait
 
 
 async def lease(client: Client) -> Object:
     """The `spec` of the controllers' Lease."""
     return (await client.get(LEASES, LEASE, SPACE)).get("spec") or {}
-
-
-async def until(holds: Callable[[], Awaitable[bool]]) -> None:
-    """Waits until a coroutine returns a true value."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not await holds():  # noqa: ASYNC110 - other processes set no events here
-            await asyncio.sleep(0.02)
 
 
 async def start_nodes(client: Client, daemons: dict[str, Daemon]) -> None:
@@ -182,7 +175,7 @@ async def test_the_daemon_of_a_deleted_node_is_removed(
     daemons["n4"].kill()
     await client.delete(NODES, "n4")
     async with second.running:
-        await until_true(lambda: second.reports)
+        await async_wait_until(lambda: second.reports)
         second.clock.advance(LEASE_S)
         await second.hasten(removed)
         await second.hasten(told)
@@ -278,7 +271,7 @@ async def test_a_replacement_that_vanishes_needs_no_operator(
         new = Daemon(replace(new.plan, name="n5", directory=new.plan.directory.with_name("n5")))
         new.start()
         try:
-            await until(is_seen)
+            await async_wait_until(is_seen)
             incarnation = (await asyncio.to_thread(new.ask, "GET", "/v1/status"))["incarnation"]
             record = {"data": {REGISTERED + uid: f"n5#{incarnation}"}}
             await client.patch(CONFIG_MAPS, "weaveipam-nodes", record, SPACE)
@@ -310,7 +303,7 @@ async def test_the_controller_creates_the_objects_that_are_missing(
 
     candidate = Candidate(client, kubeconfig, daemons["n1"])
     async with candidate.running:
-        await until_true(lambda: candidate.reports)
+        await async_wait_until(lambda: candidate.reports)
         candidate.clock.advance(LEASE_S)
         await candidate.hasten(partial(are_bound, client))
         await client.delete(CONFIG_MAPS, "weaveipam-nodes", SPACE)

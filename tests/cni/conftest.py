@@ -7,7 +7,7 @@ import json
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,6 @@ from cni.server import CallLimits, CniServer
 from cni.spool import Spool
 from ring.address import Family, Range
 from ring.ring import Peer
-from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
@@ -294,15 +293,3 @@ async def host(tmp_path: Path, program: Path, plugin: Plugin, allocator: Allocat
     yield made
     allocator.gate.set()
     await made.stop()
-
-
-@pytest.fixture
-def until() -> Callable[[Callable[[], bool]], Awaitable[None]]:
-    """Waits until a condition is true, checking it after each turn of the event loop."""
-
-    async def wait(holds: Callable[[], bool]) -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            while not holds():  # noqa: ASYNC110  # what is awaited is another program's doing
-                await asyncio.sleep(0.001)
-
-    return wait

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -14,6 +12,7 @@ from cni.codes import CniError, Code
 from ring.address import Family, Range
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import claims_definition
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keys import claim_name
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -43,46 +42,30 @@ async def test_claims_show_what_their_pods_got(api_server: ApiServer, allocator:
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
         statuses = ClaimStatuses(client, allocator.ask, reports.append)
 
-        async def shown(holds: Callable[[Any], bool]) -> Any:
-            """Waits until the claim has the expected status, and returns it."""
-            async with asyncio.timeout(30):
-                while True:
-                    status = (await client.get(IPAM_CLAIMS, KEY[1], KEY[0])).get("status") or {}
-                    if holds(status):
-                        return status
-                    await asyncio.sleep(0.05)
+        async def read_status() -> Any:
+            return (await client.get(IPAM_CLAIMS, KEY[1], KEY[0])).get("status") or {}
 
         statuses.record_failure(KEY, "launcher-0", FULL)
         await client.create(DEFINITIONS, claims_definition())
         kind = {"apiVersion": IPAM_CLAIMS.api_version, "kind": IPAM_CLAIMS.name}
         claim = {**kind, "metadata": {"name": KEY[1]}, "spec": {"network": "blue", "interface": "net1"}}
-        await _create(client, claim)
-        failed = await shown(lambda status: "conditions" in status)
+        await async_wait_until(lambda: client.create(IPAM_CLAIMS, claim, KEY[0]), ignoring=NotFoundError)
+        failed = await async_wait_until(read_status, accept=lambda status: "conditions" in status)
         (condition,) = failed["conditions"]
         assert ([], "False", "SubnetExhausted") == (failed["ips"], condition["status"], condition["reason"])
 
         statuses.record_success(KEY, "launcher-1", allocation(0x0A200001))
-        got = await shown(lambda status: bool(status["ips"]))
+        got = await async_wait_until(read_status, accept=lambda status: bool(status["ips"]))
         assert (["10.32.0.1/16"], {"name": "launcher-1"}) == (got["ips"], got["ownerPod"])
         assert "True" == got["conditions"][0]["status"]
 
         allocator.held["k"] = allocation(0x0A200002)  # written by an earlier process
         await statuses.resume()
-        again = await shown(lambda status: status["ips"] == ["10.32.0.2/16"])
+        again = await async_wait_until(read_status, accept=lambda status: status["ips"] == ["10.32.0.2/16"])
         await asyncio.gather(*statuses._tasks.values())
         statuses.record_failure(KEY, "launcher-2", FULL)
         await asyncio.gather(*statuses._tasks.values())
-        assert again == await shown(bool)
+        assert again == await async_wait_until(read_status)
         statuses.close()
         await client.delete(IPAM_CLAIMS, KEY[1], KEY[0])
     assert [] == reports
-
-
-async def _create(client: Client, claim: dict[str, Any]) -> None:
-    """Creates a claim as soon as the API server knows its kind."""
-    async with asyncio.timeout(30):
-        while True:
-            with suppress(NotFoundError):
-                await client.create(IPAM_CLAIMS, claim, KEY[0])
-                return
-            await asyncio.sleep(0.1)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,13 +16,20 @@ from cni.pods import create_plugin
 from cni.sandboxes import Sandboxes
 from ring.address import Range
 from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.requests.allocation import Allocated
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import EVENTS, PODS, Client
+from weaveipam.kube.client import EVENTS, PODS, Client, Object
 
 pytestmark = pytest.mark.slow
+
+
+async def wait_for_events(client: Client, fields: str) -> list[Object]:
+    """Waits until any events match a field selector, and returns them."""
+    read = partial(client.listing, EVENTS, fields=fields)
+    return list((await async_wait_until(read, accept=lambda events: events.items)).items)
 
 
 async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
@@ -65,9 +73,7 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
         finally:
             await asyncio.to_thread(own_api_server.start)
         directory.wait_s = PATIENCE_S
-        async with asyncio.timeout(PATIENCE_S):
-            while not (events := (await client.listing(EVENTS, fields="involvedObject.kind=Pod")).items):  # noqa: ASYNC110 - no watch
-                await asyncio.sleep(0.05)
+        events = await wait_for_events(client, "involvedObject.kind=Pod")
 
     assert [("red", "Warning")] == [(event["involvedObject"]["name"], event["type"]) for event in events]
 
@@ -97,9 +103,7 @@ async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
         directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
         plugin = create_plugin(stack, ask, lambda _: None, sandboxes, 3600, directory, waits_for_api=True)
         assert (await plugin.handle(call)).status == 0
-        async with asyncio.timeout(PATIENCE_S):
-            while not (events := (await client.listing(EVENTS, fields="involvedObject.name=db-0")).items):  # noqa: ASYNC110 - no watch
-                await asyncio.sleep(0.05)
+        events = await wait_for_events(client, "involvedObject.name=db-0")
 
     assert [("StickyAddressLost", "Warning")] == [(event["reason"], event["type"]) for event in events]
     assert "that have 10.1.9.9: eth0 has 10.1.0.2" in events[0]["message"]

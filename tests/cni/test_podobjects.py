@@ -12,6 +12,7 @@ import pytest
 
 from cni.framing import Call
 from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from support.traces import Host
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
@@ -35,21 +36,16 @@ class Cluster:
         spec = {"nodeName": "node-1", "containers": containers, "terminationGracePeriodSeconds": 0}
         made = await self._client.create(PODS, {"metadata": {"name": name}, "spec": spec}, "default")
         uid = made["metadata"]["uid"]
-        await self._until(lambda: uid in self._known())
+        await async_wait_until(lambda: uid in self._known())
         return f"K8S_POD_NAMESPACE=default;K8S_POD_NAME={name};K8S_POD_UID={uid}"
 
     async def delete(self, name: str) -> None:
         """Deletes the object of a pod."""
         await self._client.delete(PODS, name, "default")
-        await self._until(lambda: name not in self._known().values())
+        await async_wait_until(lambda: name not in self._known().values())
 
     def _known(self) -> dict[str, str]:
         return {pod.uid: pod.name for pod in self._directory.pods()}
-
-    async def _until(self, holds: Callable[[], bool]) -> None:
-        async with asyncio.timeout(30):
-            while not holds():  # noqa: ASYNC110  # another program makes it true
-                await asyncio.sleep(0.01)
 
 
 @pytest.fixture

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any
 
 from cni.framing import Call
 from cni.pods import create_plugin
 from cni.sandboxes import Sandboxes
 from cni.traces import BOOT_ID
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests.allocation import Collect, GetAllocations, Release
 from weaveipam.errors import StorageError
-
-Until = Callable[[Callable[[], bool]], Awaitable[None]]
 
 
 async def test_calls_have_the_boot_of_this_host(
@@ -35,14 +34,14 @@ async def test_calls_have_the_boot_of_this_host(
 
 
 async def test_addresses_of_earlier_boots_are_released_without_a_call(
-    allocator: Any, until: Until, sandboxes: Sandboxes
+    allocator: Any, sandboxes: Sandboxes
 ) -> None:
     """A background task releases addresses of earlier boots without any call, and ends with the daemon."""
     reports: list[Report] = []
     allocator.responses.append(StorageError("the disk is full"))
     async with contextlib.AsyncExitStack() as stack:
         create_plugin(stack, allocator.ask, reports.append, sandboxes, settled_s=0)
-        await until(lambda: bool(reports))
+        await async_wait_until(lambda: bool(reports))
         assert "pod-check-failed" == reports[0].event
     await asyncio.sleep(0)
 

@@ -6,7 +6,7 @@ import asyncio
 import json
 import random
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -15,13 +15,13 @@ import pytest
 from cni.framing import AGAIN, HEAD, INPUT_BYTES_MAX, Call, encode_request
 from cni.server import CniServer
 from cni.spool import Spool
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.errors import ConfigError
 
 MakeCall = Callable[..., Call]
-Until = Callable[[Callable[[], bool]], Awaitable[None]]
 
 
 async def exchange(host: Any, request: bytes) -> tuple[int, bytes] | None:
@@ -133,26 +133,26 @@ async def test_an_invalid_request_may_be_repeated(host: Any) -> None:
     assert ["cni-bad-frame"] == [report.event for report in host.reports]
 
 
-async def test_a_closed_connection_cancels_its_request(host: Any, make_call: MakeCall, until: Until) -> None:
+async def test_a_closed_connection_cancels_its_request(host: Any, make_call: MakeCall) -> None:
     """If the CNI binary exits before the response, its request is cancelled."""
     await host.serve()
     host.allocator.gate.clear()
     _, writer = await asyncio.open_unix_connection(host.socket)
     writer.write(encode_request(make_call("ADD")))
-    await until(lambda: bool(host.allocator.asked))
+    await async_wait_until(lambda: bool(host.allocator.asked))
     writer.close()
-    await until(lambda: host.allocator.cancelled == 1)
+    await async_wait_until(lambda: host.allocator.cancelled == 1)
 
     assert host.allocator.held == {}
 
 
-async def test_too_many_calls_are_to_be_repeated(host: Any, make_call: MakeCall, until: Until) -> None:
+async def test_too_many_calls_are_to_be_repeated(host: Any, make_call: MakeCall) -> None:
     """Calls beyond the limit get AGAIN immediately, until another call has ended."""
     await host.serve(connections_max=2)
     host.allocator.gate.clear()
     add = encode_request(make_call("ADD"))
     running = [asyncio.ensure_future(exchange(host, add)) for _ in range(2)]
-    await until(lambda: len(host.allocator.asked) == 2)
+    await async_wait_until(lambda: len(host.allocator.asked) == 2)
     too_many = await exchange(host, encode_request(make_call("VERSION")))
     host.allocator.gate.set()
     served = [await task or (None,) for task in running]
@@ -312,24 +312,24 @@ async def test_an_add_waits_for_its_deletion(host: Any, make_call: MakeCall) -> 
     assert (await exchange(host, encode_request(make_call("ADD"))) or (None,))[0] == 0
 
 
-async def test_the_spool_is_drained_without_calls(host: Any, make_call: MakeCall, until: Until) -> None:
+async def test_the_spool_is_drained_without_calls(host: Any, make_call: MakeCall) -> None:
     """A deletion that is recorded after the start is carried out."""
     await host.serve(drain_interval_s=0.01)
     spooled(host, make_call("DEL"))
-    await until(lambda: host.drafts() == [])
+    await async_wait_until(lambda: host.drafts() == [])
 
     assert [Release(key="cni/net/c1/eth0")] == host.allocator.changes
 
 
-async def test_closing_lets_calls_finish(host: Any, make_call: MakeCall, until: Until) -> None:
+async def test_closing_lets_calls_finish(host: Any, make_call: MakeCall) -> None:
     """Running calls are answered, idle connections end, and the socket is removed."""
     await host.serve()
     host.allocator.gate.clear()
     running = asyncio.ensure_future(exchange(host, encode_request(make_call("ADD"))))
     idle = asyncio.ensure_future(exchange(host, b"wip1"))
-    await until(lambda: bool(host.allocator.asked))
+    await async_wait_until(lambda: bool(host.allocator.asked))
     closing = asyncio.ensure_future(host.stop())
-    await until(lambda: not host.socket.exists())
+    await async_wait_until(lambda: not host.socket.exists())
     host.allocator.gate.set()
     await closing
 
@@ -339,12 +339,12 @@ async def test_closing_lets_calls_finish(host: Any, make_call: MakeCall, until: 
         await asyncio.open_unix_connection(host.socket)
 
 
-async def test_calls_during_the_stop_are_to_be_repeated(host: Any, make_call: MakeCall, until: Until) -> None:
+async def test_calls_during_the_stop_are_to_be_repeated(host: Any, make_call: MakeCall) -> None:
     """Calls during shutdown get AGAIN, so the binary retries with the next daemon and no error surfaces."""
     await host.serve()
     host.allocator.gate.clear()
     running = asyncio.ensure_future(exchange(host, encode_request(make_call("ADD"))))
-    await until(lambda: bool(host.allocator.asked))
+    await async_wait_until(lambda: bool(host.allocator.asked))
 
     host.server.stop_accepting()
     host.allocator.responses = [Refusal(Reason.NOT_READY, "the daemon is stopping")]

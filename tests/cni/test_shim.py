@@ -7,7 +7,7 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -19,10 +19,10 @@ from hypothesis import strategies as st
 from cni.framing import AGAIN, HEAD, INPUT_BYTES_MAX, decode_request, encode_reply
 from cni.install import program_path
 from cni.netconf import VERSIONS
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.core.protocol.requests import Reason, Refusal
 
 Conf = Callable[..., bytes]
-Until = Callable[[Callable[[], bool]], Awaitable[None]]
 TIMEOUT_S = 10
 """How long the program waits for the daemon, unless a test shortens that."""
 SHORT = {"WEAVEIPAM_CNI_TIMEOUT_MS": "200"}
@@ -313,12 +313,12 @@ async def test_a_busy_daemon_is_asked_again(host: Any) -> None:
         assert await host.run("ADD") == (0, {})
 
 
-async def test_an_add_waits_for_the_daemon_to_start(host: Any, until: Until) -> None:
+async def test_an_add_waits_for_the_daemon_to_start(host: Any) -> None:
     """ADD repeats its attempts to connect, so a restart of the daemon causes no error."""
     running = asyncio.ensure_future(host.run("ADD"))
     host.socket.parent.mkdir()
     async with listening(host, lambda _: b"") as attempts:
-        await until(lambda: len(attempts) > 0)
+        await async_wait_until(lambda: len(attempts) > 0)
     host.socket.unlink(missing_ok=True)
     await host.serve()
 

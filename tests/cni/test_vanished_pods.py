@@ -14,6 +14,7 @@ import pytest
 
 from cni.framing import Call
 from cni.sandboxes import NAME
+from simulations.testbeds.waiting import async_wait_until
 from support.traces import Host
 from weaveipam.core.protocol.requests import Reason, Refusal
 
@@ -163,8 +164,7 @@ async def test_a_container_that_is_attached_again_keeps_its_addresses(host: Host
     host.allocator.gate.clear()
     checking = asyncio.ensure_future(host.check())
     host.allocator.asked.clear()
-    while not host.allocator.asked:  # noqa: ASYNC110 - the other task's doing
-        await asyncio.sleep(0.001)
+    await async_wait_until(lambda: host.allocator.asked, pause_s=0.001)
     adding = asyncio.ensure_future(host.add("c1", CNI_NETNS="/not/visible"))
     await asyncio.sleep(0)
     host.allocator.gate.set()

@@ -14,8 +14,8 @@ import pytest
 
 from ring.address import Family, Range
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting, manager_for
-from support.management import until
 from weaveipam.client.errors import RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.address_set import AddressSet, address_set
@@ -138,7 +138,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     await last.sync_pools()
     await last.allocate(KEYS[0], AddressRange.of("10.1.0.1"))
     pair[0].kill()
-    await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 1)
+    await async_wait_until(lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 1)
 
     began = time.monotonic()
     with pytest.raises(UnavailableError, match="owned by a"):
@@ -150,7 +150,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
 
     pair[0].start()
     pair[0].wait_ready()
-    await asyncio.to_thread(until, lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 2)
+    await async_wait_until(lambda: pair[1].ask("GET", "/v1/status")["members_alive"] == 2)
     assert await leader.refresh()
     assert not leader.has_only(KEYS[0], AddressRange.of("10.1.0.200"))
     await leader.keep(KEYS[0], AddressRange.of("10.1.0.200"))

@@ -14,8 +14,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.waiting import async_wait_until
 from support.clock import AdvancingClock
-from support.manager import until
 from support.patience import PATIENCE_S
 from weaveipam.controller.leader_election import (
     ATTEMPT_S,
@@ -116,21 +116,21 @@ async def test_a_lost_lease_gives_no_second_leader(
         stack.enter_context(paused.stopped())
         stack.enter_context(clock.stopped())
         await stack.enter_async_context(in_background(first.run(forever)))
-        await until(lambda: paused.timers == 2)
+        await async_wait_until(lambda: paused.timers == 2)
         if how == "deleted":
             await client.delete(LEASES, how, "default")
         else:
             await client.update(LEASES, {**await client.get(LEASES, how, "default"), "spec": {}})
         await stack.enter_async_context(in_background(second.run(forever)))
-        await until(lambda: clock.timers)
+        await async_wait_until(lambda: clock.timers)
         clock.advance(RENEW_S)
-        await until(lambda: clock.timers)
+        await async_wait_until(lambda: clock.timers)
         assert (True, False, False) == (first.leads, await first.still_leads(), second.leads)
 
         paused.advance(RETRY_S)  # its next renewal
-        await until(lambda: not first.leads)
+        await async_wait_until(lambda: not first.leads)
         clock.advance(LEASE_S - RENEW_S + 1)
-        await until(lambda: second.leads)
+        await async_wait_until(lambda: second.leads)
 
 
 @pytest.mark.slow
@@ -154,12 +154,12 @@ async def test_only_an_unused_lease_is_taken_immediately(
         election = LeaderElection(client, history, LEASE, "a", Log(lambda _report: None), clock, shared)
         stack.enter_context(clock.stopped())
         await stack.enter_async_context(in_background(election.run(forever)))
-        await until(lambda: clock.timers)
+        await async_wait_until(lambda: clock.timers)
         has_led_early = election.leads
 
         await client.patch(CONFIG_MAPS, OBJECT, {"data": entry}, history)
         clock.advance(2 * (FOUNDER_POLL_S if shared else RETRY_S))
-        await until(lambda: clock.timers)
+        await async_wait_until(lambda: clock.timers)
 
         assert (False, history == "unused") == (has_led_early, election.leads)
 
@@ -193,7 +193,7 @@ async def test_candidates_take_turns(api_server: ApiServer, clock: AdvancingCloc
         for turn in range(3):
             async with changed:
                 await changed.wait_for(lambda turn=turn: len(spells) == 2 * turn + 1)  # type: ignore[misc] # as above
-            await until(lambda: clock.timers == len(candidates) + 1)
+            await async_wait_until(lambda: clock.timers == len(candidates) + 1)
             leader = candidates.pop(spells[-1][0])
             leader.cancel()
             with pytest.raises(asyncio.CancelledError):
@@ -222,7 +222,7 @@ async def test_a_leader_may_resign(api_server: ApiServer, clock: AdvancingClock)
             asyncio.ensure_future(election.run(partial(resign, election.rules.identity)))
             for election in elections
         ]
-        await until(lambda: clock.timers == len(elections) and led.qsize())
+        await async_wait_until(lambda: clock.timers == len(elections) and led.qsize())
         clock.advance(2 * RETRY_S)
         assert {"a", "b"} == {await led.get(), await led.get()}
         for task in running:
@@ -325,10 +325,10 @@ async def test_a_request_that_hangs_does_not_end_the_term(clock: AdvancingClock)
         with clock.stopped():
             election = LeaderElection(client, "default", "slow", "a", Log(lambda _report: None), clock)
             running = asyncio.ensure_future(election.run(lead))
-            await until(lambda: clock.timers == 2)
+            await async_wait_until(lambda: clock.timers == 2)
             taken = lease["spec"]
             clock.advance(RETRY_S)
-            await until(lambda: lease["spec"] != taken and clock.timers == 2)
+            await async_wait_until(lambda: lease["spec"] != taken and clock.timers == 2)
             clock.advance(RENEW_S - RETRY_S - ATTEMPT_S)  # the end of the term without that renewal
             assert await election.still_leads()
             assert (True, 1) == (election.leads, len(terms))
@@ -355,6 +355,6 @@ async def test_the_lease_is_released_after_a_late_renewal() -> None:
     ):
         election = LeaderElection(client, "default", "late", "a", Log(lambda _report: None), AdvancingClock())
         async with in_background(election.run(forever)):
-            await until(lambda: election.leads)
+            await async_wait_until(lambda: election.leads)
 
     assert ([], "") == (conflicts, lease["spec"]["holderIdentity"])

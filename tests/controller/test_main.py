@@ -17,7 +17,8 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import NAMESPACE, apply, claims_definition, define, install_controller
-from support.manager import ManagerRun, managing, until
+from simulations.testbeds.waiting import async_wait_until
+from support.manager import ManagerRun, managing
 from support.network_plans import instance
 from weaveipam.controller import leader
 from weaveipam.controller.network_instances.objects import INSTANCES
@@ -78,7 +79,7 @@ async def wait(run: ManagerRun, seconds: int) -> None:
     for _ in range(seconds):
         run.clock.advance(1)
         await asyncio.sleep(0.005)
-        await until(run.is_idle)
+        await async_wait_until(run.is_idle)
 
 
 async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Client], daemon: Daemon) -> None:
@@ -92,7 +93,9 @@ async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Clie
     async with recording(daemon) as (socket, requests):
         settings = Settings(access=own.access, socket=str(socket), namespace=NAMESPACE)
         async with managing(own, partial(leader.register, settings=settings), socket) as run:
-            await until(lambda: {"plans", "claims", "machines", "services"} <= run.manager.controllers.keys())
+            await async_wait_until(
+                lambda: {"plans", "claims", "machines", "services"} <= run.manager.controllers.keys()
+            )
             await run.hasten(is_served)
             await run.settle()
             await wait(run, 30)
@@ -121,11 +124,11 @@ async def test_a_steady_cluster_is_checked_at_once_after_news(
         await wait(run, 10)
         with run.clock.stopped():
             daemon.kill()
-            await until(lambda: run.reports)
+            await async_wait_until(lambda: run.reports)
             await wait(run, int(nodes.RESIGN_S - nodes.CHECK_S) - 2)
             assert not run.task.done()
             await wait(run, 3 * int(nodes.CHECK_S))
-            await until(run.task.done)
+            await async_wait_until(run.task.done)
 
 
 async def test_a_leader_resigns_when_its_daemon_hangs(clients: tuple[Client, Client], daemon: Daemon) -> None:
@@ -133,9 +136,9 @@ async def test_a_leader_resigns_when_its_daemon_hangs(clients: tuple[Client, Cli
     assert daemon.pid is not None
     os.kill(daemon.pid, signal.SIGSTOP)
     async with recording(daemon) as (socket, requests), managing(clients[1], nodes.register, socket) as run:
-        await until(lambda: "/v1/changes/pools" in requests)
+        await async_wait_until(lambda: "/v1/changes/pools" in requests)
         with run.clock.stopped():
             run.clock.advance(nodes.RESIGN_S)
             daemon.kill()
 
-            await until(run.task.done)
+            await async_wait_until(run.task.done)

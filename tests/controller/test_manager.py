@@ -9,7 +9,8 @@ from functools import partial
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from support.manager import ManagerRun, managing, until
+from simulations.testbeds.waiting import async_wait_until
+from support.manager import ManagerRun, managing
 from weaveipam.controller.manager import POLL_MAX_S, RESTART_S, Controller, Manager
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, Client, Kind, Object
@@ -58,7 +59,7 @@ async def test_objects_are_reconciled_until_it_works(api_server: ApiServer) -> N
                 await run.advance(LONGEST_RETRY_S)
             assert (calls[0], calls.count("bad")) == ("good", 3)
             await client.delete(CONFIG_MAPS, "one", SPACE)
-            await until(lambda: deleted and calls[-1] == "gone")
+            await async_wait_until(lambda: deleted and calls[-1] == "gone")
 
     assert [("controller-failed", f"maps {SPACE}/one")] == failures(run)
 
@@ -82,9 +83,9 @@ async def test_a_subscriber_that_fails_restarts_only_its_controller(api_server: 
             manager.add(name, setup)
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, managing(client, register) as run:
-        await until(lambda: run.reports)
+        await async_wait_until(lambda: run.reports)
         await run.advance(RESTART_S[0])
-        await until(lambda: len(informers["broken"]) == 2)
+        await async_wait_until(lambda: len(informers["broken"]) == 2)
 
     assert informers["broken"] == informers["steady"] * 2
     assert [("controller-failed", "broken")] == failures(run)
@@ -105,7 +106,7 @@ async def test_a_manager_that_resigns_ends_all_controllers() -> None:
         manager.add("claims", steady)
 
     async with managing(Client(Access("")), register) as run:
-        await until(lambda: run.reports)
+        await async_wait_until(lambda: run.reports)
         assert not cancelled.is_set()
         run.manager.resign()
         await run.task
@@ -135,7 +136,7 @@ async def test_a_controller_that_is_stopped_while_it_fails_does_not_restart() ->
         run.manager.resign()
         await asyncio.sleep(0)  # the manager cancels the controller
         may_end.set()
-        await until(lambda: run.task.done() or run.clock.timers)
+        await async_wait_until(lambda: run.task.done() or run.clock.timers)
         assert not run.clock.timers
 
 
@@ -151,7 +152,7 @@ async def test_periodic_work_pauses_between_calls() -> None:
         triggers.append(controller.every(10_000, work, at_start=True, pause_s=1000))
 
     async with managing(Client(Access("")), lambda manager: manager.add("work", setup)) as run:
-        await until(lambda: calls)
+        await async_wait_until(lambda: calls)
         for _ in range(3):
             triggers[0]()
             await run.settle()
@@ -194,8 +195,8 @@ async def test_a_controller_follows_the_installed_versions(api_server: ApiServer
             assert await find() == {}
 
             await client.create(DEFINITIONS, definition(APPLES, v1=True, v2=False))
-            await until(partial(has_happened, "v1"))
+            await async_wait_until(partial(has_happened, "v1"))
             await client.patch(DEFINITIONS, "apples.installed.test", definition(APPLES, v1=True, v2=True))
-            await until(partial(has_happened, "v1", "stopped", "v2"))
+            await async_wait_until(partial(has_happened, "v1", "stopped", "v2"))
             await client.delete(DEFINITIONS, "apples.installed.test")
-            await until(partial(has_happened, "v1", "stopped", "v2", "stopped"))
+            await async_wait_until(partial(has_happened, "v1", "stopped", "v2", "stopped"))

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from simulations.testbeds.installation import NAMESPACE, apply, install, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
@@ -59,8 +60,7 @@ async def test_policies_are_reported_until_a_program_enforces_them(
                 await admin.create(
                     POLICIES, {"metadata": {"name": name}, "spec": {"podSelector": {}}}, "default"
                 )
-            while await warned() != NAMES:  # noqa: ASYNC110 - the API server is asked
-                await asyncio.sleep(0.05)
+            await async_wait_until(warned, accept=lambda names: names == NAMES)
             (problem,) = await found()
             assert problem.cause.startswith("2 NetworkPolicy objects have no effect")
 

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.loopback import own_place
-from support.manager import managing, until
+from support.manager import managing
 from weaveipam.client import internal_client
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import RefusedError
@@ -164,14 +165,14 @@ async def test_subscribers_hear_of_resyncs_and_of_a_lost_daemon(daemon: Daemon) 
 
     kubernetes = KubernetesClient(Access(""))
     async with managing(kubernetes, lambda manager: manager.add("pools", setup), daemon.socket) as run:
-        await until(lambda: heard)
+        await async_wait_until(lambda: heard)
         heard.clear()
         run.clock.advance(RESYNC_S)
-        await until(lambda: heard)
+        await async_wait_until(lambda: heard)
 
         heard.clear()
         daemon.kill()
-        await until(lambda: heard and run.reports)
+        await async_wait_until(lambda: heard and run.reports)
 
 
 @pytest.mark.slow
@@ -185,7 +186,7 @@ async def test_subscribers_hear_of_each_change_once(daemon: Daemon) -> None:
     kubernetes = KubernetesClient(Access(""))
     async with managing(kubernetes, lambda manager: manager.add("pools", setup), daemon.socket) as run:
         pools = run.manager.pools
-        await until(lambda: heard == ["pods"])
+        await async_wait_until(lambda: heard == ["pods"])
         await pools.put("c", {"name": "c", "ranges": ["10.3.0.0/24"], "network": "lab"})
         await pools.put("c", {"name": "c", "ranges": ["10.3.0.0/24"], "network": "lab", "cooldown": 6})
         await pools.patch("c", {"reserve": ["10.3.0.5"]})
@@ -201,6 +202,6 @@ async def test_subscribers_hear_of_each_change_once(daemon: Daemon) -> None:
         await asyncio.to_thread(daemon.start)
         await asyncio.to_thread(daemon.wait_ready)
         daemon.ask("PATCH", "/v1/pools/pods", {"cooldown": 5})
-        await until(lambda: pools.tables["pods"].get("cooldown") == 5)
+        await async_wait_until(lambda: pools.tables["pods"].get("cooldown") == 5)
 
     assert ["pods", *"ccccc", "pods"] == heard

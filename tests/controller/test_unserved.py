@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
-from support.manager import managing, until
+from simulations.testbeds.waiting import async_wait_until
+from support.manager import managing
 from weaveipam.client.sync_transport import Transport
 from weaveipam.controller.manager import RESTART_S, Controller, Manager, Unserved
 from weaveipam.controller.unserved import INTERVAL_S, UNSERVED_S, UnservedReporter
@@ -67,7 +68,7 @@ async def test_a_crash_loop_is_reported(daemon: Daemon) -> None:
 
     async with managing(Client(Access("")), register, daemon.socket) as run:
         reporter = UnservedReporter(run.manager)
-        await until(lambda: len(run.manager.failing_until) == 2)
+        await async_wait_until(lambda: len(run.manager.failing_until) == 2)
 
         async def details_after(seconds: float) -> list[str]:
             for _ in range(int(seconds / INTERVAL_S) + 1):

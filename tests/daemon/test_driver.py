@@ -16,6 +16,7 @@ from contextlib import suppress
 import pytest
 
 from ring.ring import Peer
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import (
     Channel,
@@ -137,9 +138,7 @@ class _World:
         await asyncio.wait_for(self.running, PATIENCE_S)
 
     async def logged(self, line: str) -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            while line not in self.log:  # noqa: ASYNC110 - a list has no event
-                await asyncio.sleep(0)
+        await async_wait_until(lambda: self.log, accept=lambda log: line in log, pause_s=0)
 
 
 @pytest.fixture
@@ -210,8 +209,7 @@ async def test_a_request_does_not_wait_behind_a_flood(world: _World) -> None:
     assert await world.driver.ask(REQUEST) == ANSWER
     assert world.log[0] == "request 1"
 
-    while len(world.log) < 500:  # noqa: ASYNC110 - a list has no event
-        await asyncio.sleep(0)
+    await async_wait_until(lambda: len(world.log) >= 500, pause_s=0)
     before = len(world.log)
     assert before < 600, "the loop had no turn between batches"
     assert await world.driver.ask(REQUEST) == ANSWER

@@ -21,6 +21,7 @@ from simulations.simulator.world.machine import Machine, RequestResult
 from simulations.simulator.world.network import Network, Quality
 from simulations.simulator.world.timeline import Timeline
 from simulations.simulator.world.trace import Trace
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import (
     Channel,
@@ -226,9 +227,7 @@ class DriverPerformer:
 
     async def until(self, line: str) -> None:
         """Waits until an entry is in the list."""
-        async with asyncio.timeout(PATIENCE_S):
-            while line not in self.script.log:  # noqa: ASYNC110 - a list has no event
-                await asyncio.sleep(0)
+        await async_wait_until(lambda: self.script.log, accept=lambda log: line in log, pause_s=0)
 
     async def finish(self) -> None:
         """Stops the driver after its last input."""

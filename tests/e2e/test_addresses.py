@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.hosts.namespaces import why_unavailable
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import wait_until
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.sync_transport import Transport
 
@@ -61,15 +60,7 @@ class Host:
 
     def wait(self, holds: Callable[[], bool]) -> None:
         """Waits until a condition holds. Refusals and connection errors count as "not yet"."""
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
-            try:
-                if holds():
-                    return
-            except DaemonError:
-                pass
-            assert time.monotonic() < deadline, (self.directory / "log").read_text()
-            time.sleep(0.1)
+        wait_until(holds, ignoring=DaemonError, pause_s=0.1, details=(self.directory / "log").read_text)
 
     def address(self, verb: str, *addresses: str) -> None:
         """Adds or deletes addresses of the host's interface."""

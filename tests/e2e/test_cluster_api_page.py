@@ -14,7 +14,8 @@ import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
-from support.management import Kubectl, Replicas, named, until
+from simulations.testbeds.waiting import wait_until
+from support.management import Kubectl, Replicas, named
 
 ROOT = Path(__file__).parents[2]
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -194,8 +195,8 @@ def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: P
     try:
         operator.run("From the in-cluster provider")
         operator.run("From Metal3's IP address manager")
-        until(lambda: "addressRef" in kubectl.items("ipaddressclaims")[0].get("status", {}))
-        until(lambda: "address" in kubectl.items("ipclaims")[0].get("status", {}))
+        wait_until(lambda: "addressRef" in kubectl.items("ipaddressclaims")[0].get("status", {}))
+        wait_until(lambda: "address" in kubectl.items("ipclaims")[0].get("status", {}))
         kubectl("apply", "-f", "-", typed="---\n".join(blocks("Example", "yaml")))
         _, address, table, _ = operator.run("Example")
         assert "10.20.0.100" == address

@@ -12,7 +12,8 @@ import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
-from support.management import Kubectl, Replicas, named, until
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
+from support.management import Kubectl, Replicas, named
 
 ROOT = Path(__file__).parents[2]
 LEASE_S = 15.0
@@ -76,21 +77,21 @@ def test_replicas_replace_each_other(kubectl: Kubectl, replicas: Replicas) -> No
         return len(found) == count
 
     first = replicas.start()
-    before = until(leader)
+    before = wait_until(leader)
     kubectl("apply", "-f", "-", typed=claims(0, 20))
-    until(lambda: served(20))
+    wait_until(lambda: served(20))
     second = replicas.start()
     kubectl("apply", "-f", "-", typed=claims(20, 60))
     first.send(signal.SIGSTOP)
-    until(lambda: leader() not in {"", before}, LEASE_S)
-    until(lambda: served(60))
+    wait_until(lambda: leader() not in {"", before}, timeout_s=TIMEOUT_S + LEASE_S)
+    wait_until(lambda: served(60))
     first.send(signal.SIGCONT)
     kubectl("delete", "ipaddressclaim", *(f"m{number}" for number in range(10)))
     kubectl("apply", "-f", "-", typed=claims(60, 80))
     second.end()
     first.end()
     replicas.start()
-    until(lambda: served(70), LEASE_S)
+    wait_until(lambda: served(70), timeout_s=TIMEOUT_S + LEASE_S)
 
     addresses = [item["spec"]["address"] for item in kubectl.items("ipaddresses.ipam.cluster.x-k8s.io")]
     assert 70 == len(addresses) == len({*addresses})

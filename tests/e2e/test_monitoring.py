@@ -22,6 +22,7 @@ from simulations.testbeds.hosts.place import Place, within
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import wait_until
 from support.patience import PATIENCE_S
 from weaveipam.config.routes import RoutesConfig
 
@@ -143,9 +144,7 @@ def test_the_dashboard_shows_a_live_daemon(daemon: tuple[Daemon, int], prometheu
             waiting = [expression for expression in waiting if not prometheus.query(expression)]
     assert waiting == []
 
-    while used(prometheus) != {"4": number, "6": number}:
-        assert time.monotonic() < deadline, used(prometheus)
-        time.sleep(0.1)
+    wait_until(lambda: used(prometheus), accept=lambda counts: counts == {"4": number, "6": number})
     assert prometheus.query("ALERTS") == []
 
 
@@ -185,8 +184,6 @@ def test_a_dead_pod_network_pages_within_three_minutes(tmp_path: Path, program: 
             assert "firewall-drops-tunnel" in {it["kind"] for it in daemon.ask("GET", "/v1/check")}
             config.write_text(f'{config.read_text()}acknowledged_findings = ["firewall-drops-tunnel"]\n')
             daemon.ask("POST", "/v1/reload")
-            while not pages():
-                assert time.monotonic() < began + 180
-                time.sleep(1)
+            wait_until(pages, timeout_s=began + 180 - time.monotonic(), pause_s=1)
             print(f"paged after {time.monotonic() - began:.0f} s")  # noqa: T201 - for pytest -s
             assert ["packets-lost"] == pages() == [*{it["kind"] for it in daemon.ask("GET", "/v1/check")}]

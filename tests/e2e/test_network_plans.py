@@ -18,8 +18,9 @@ import yaml
 
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support.loopback import own_place
-from support.management import Kubectl, until
+from support.management import Kubectl
 from support.nesting_cases import VERSION, Case, Document, cases, document
 from support.patience import PATIENCE_S
 from weaveipam.integrations.grpc import schemas
@@ -151,7 +152,7 @@ def settled(kubectl: Kubectl, documents: list[Document]) -> list[Response]:
         names = [item["metadata"]["name"] for item in documents]
         return [found[name] for name in names] if found.keys() >= set(names) else []
 
-    return list(until(answers, more_s=len(documents)))
+    return list(wait_until(answers, timeout_s=TIMEOUT_S + len(documents)))
 
 
 @pytest.fixture(scope="module")
@@ -243,6 +244,6 @@ def test_filled_claims_keep_their_addresses(
         "apply", "-f", "-", typed=yaml.safe_dump_all(reversed(list(yaml.safe_load_all(path.read_text()))))
     )
 
-    until(lambda: not any(answer.refusal for answer in settled(kubectl, [instance, network, *claims])))
+    wait_until(lambda: not any(answer.refusal for answer in settled(kubectl, [instance, network, *claims])))
     assert settled(kubectl, claims) == wanted
     assert calls(claims) == wanted

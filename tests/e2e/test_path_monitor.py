@@ -16,7 +16,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.routed_cluster import POD_MTU, RoutedCluster
-from support.management import until
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support.situations.base import DUAL, ONE_SEGMENT, check, pods_reach_each_other, run, sysctl
 from support.situations.checks import INNER_PROTOCOL, default_deny, on_the_way, restarted
 from weaveipam.client.sync_transport import Transport
@@ -92,7 +92,9 @@ def test_a_round_finds_the_nodes_that_pods_cannot_reach(
     before = unmonitored.daemons["a"].ask("GET", "/v1/allocations")
 
     with on_the_way(rule)(unmonitored):
-        until(lambda: set(nodes) == failing_for_a(unmonitored))  # earlier rounds may have used up the sources
+        wait_until(
+            lambda: set(nodes) == failing_for_a(unmonitored)
+        )  # earlier rounds may have used up the sources
 
     assert len(before) == len(unmonitored.daemons["a"].ask("GET", "/v1/allocations"))
 
@@ -113,11 +115,13 @@ def test_a_round_finds_the_nodes_that_pods_cannot_reach(
 def test_an_outage_is_reported_and_cleared_unasked(cluster: RoutedCluster, rule: str, advice: str) -> None:
     """An outage reaches the metrics, `check` and `status` with its remedy, and disappears after the fix."""
     with on_the_way(rule)(cluster):
-        until(lambda: has_metric(cluster, "a"), NOTICE_S)
+        wait_until(lambda: has_metric(cluster, "a"), timeout_s=TIMEOUT_S + NOTICE_S)
         assert advice in losses(cluster, "a")
         assert "packets-lost" in forks.run("--socket", str(cluster.daemons["a"].socket), "status").stdout
 
-    until(lambda: not any(has_metric(cluster, host) for host in cluster.daemons), NOTICE_S)
+    wait_until(
+        lambda: not any(has_metric(cluster, host) for host in cluster.daemons), timeout_s=TIMEOUT_S + NOTICE_S
+    )
 
 
 @pytest.mark.slow
@@ -131,9 +135,9 @@ def test_the_monitor_passes_default_deny_firewalls(unmonitored: RoutedCluster) -
 def test_a_node_that_does_not_forward_loses_packets(cluster: RoutedCluster) -> None:
     """The outage behind `forwarding-off` is observed, although the host itself responds."""
     with sysctl("b", "net.ipv4.conf.eth0.forwarding", "0")(cluster):
-        until(lambda: "b (IPv4)" in losses(cluster, "a"), NOTICE_S)
+        wait_until(lambda: "b (IPv4)" in losses(cluster, "a"), timeout_s=TIMEOUT_S + NOTICE_S)
 
-    until(lambda: not check(cluster), NOTICE_S)
+    wait_until(lambda: not check(cluster), timeout_s=TIMEOUT_S + NOTICE_S)
 
 
 @pytest.mark.slow
@@ -154,7 +158,7 @@ def test_a_forward_chain_is_an_outage_only_if_it_drops_connections(cluster: Rout
     nft("table inet w { chain f { type filter hook forward priority 0; policy drop; th dport 7 accept; }; }")
     try:
         assert {"firewall-drops-pods"} == kinds_after(7) == kinds_after(7)
-        until(lambda: {"firewall-drops-pods", "packets-lost"} == kinds_after(8))
+        wait_until(lambda: {"firewall-drops-pods", "packets-lost"} == kinds_after(8))
     finally:
         nft("delete table inet w")
     assert not kinds_after(8)
@@ -187,10 +191,13 @@ def test_a_node_that_reboots_and_leaves_is_no_loss(program: Path, tmp_path: Path
 def test_a_node_with_the_monitor_off_reports_nothing(cluster: RoutedCluster) -> None:
     """With `monitor_paths = false`, a node stays quiet while the others report, and still serves them."""
     with restarted("b", "--no-monitor-paths")(cluster), on_the_way("udp dport 6785 drop")(cluster):
-        until(lambda: "b (IPv6)" in losses(cluster, "a") and has_metric(cluster, "c"), NOTICE_S)
+        wait_until(
+            lambda: "b (IPv6)" in losses(cluster, "a") and has_metric(cluster, "c"),
+            timeout_s=TIMEOUT_S + NOTICE_S,
+        )
         assert not has_metric(cluster, "b")
 
-    until(lambda: not check(cluster))
+    wait_until(lambda: not check(cluster))
 
 
 @pytest.mark.nightly
@@ -206,7 +213,9 @@ def test_waiting_for_the_network_needs_every_host_tested(program: Path, tmp_path
         assert ([], [["a", "b"]]) == (check(cluster, ["--network"]), untested())
         for routes in cluster.routes.values():
             routes.start(["setpriv", "--bounding-set=-all", "--no-new-privs"])  # it cannot create the tunnel
-        until(lambda: all("kernel-refused" in routes.log.read_text() for routes in cluster.routes.values()))
+        wait_until(
+            lambda: all("kernel-refused" in routes.log.read_text() for routes in cluster.routes.values())
+        )
         assert [["a", "b"]] == untested()
         for routes in cluster.routes.values():
             routes.close()
@@ -228,8 +237,8 @@ def test_failing_probes_without_an_outage_are_no_finding(program: Path, tmp_path
             return lambda: "probe-ipv4" in str(cluster.daemons[host].ask("GET", "/v1/allocations"))
 
         with on_the_way("ip protocol icmp drop")(cluster), cluster.lab.gap("down"):
-            until(is_diagnosed("a"), NOTICE_S)
-            until(is_diagnosed("b"), NOTICE_S)
+            wait_until(is_diagnosed("a"), timeout_s=TIMEOUT_S + NOTICE_S)
+            wait_until(is_diagnosed("b"), timeout_s=TIMEOUT_S + NOTICE_S)
             # This waits for the diagnoses in progress, and repeats them.
             assert {"no-answer", "owner-away"} >= {it["kind"] for it in check(cluster, ["--network"])}
 

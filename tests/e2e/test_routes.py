@@ -23,7 +23,7 @@ from simulations.testbeds.hosts.place import Place, within
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.routed_cluster import Pod, RoutedCluster, RoutesProcess
 from simulations.testbeds.hosts.segments import set_sysctl
-from support.management import until
+from simulations.testbeds.waiting import wait_until
 from weaveipam.routing.state import read_state
 
 pytestmark = [
@@ -414,8 +414,8 @@ def test_only_a_conflist_needs_a_pool_to_route(program: Path, tmp_path: Path) ->
 
         with RoutesProcess(daemon, ["--pool=*"]) as routes:
             routes.start()
-            until(lambda: read_state(str(daemon.socket)).ready)
+            wait_until(lambda: read_state(str(daemon.socket)).ready)
         with RoutesProcess(daemon, ["--pool=*", "--install-cni", f"--conf-dir={conf_dir}"]) as routes:
             routes.start()
-            until(lambda: "none of the pools" in read_state(str(daemon.socket)).detail)
+            wait_until(lambda: "none of the pools" in read_state(str(daemon.socket)).detail)
         assert not conf_dir.exists()

@@ -24,8 +24,9 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, DaemonPlan
 from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.waiting import wait_until
 from support.machine_claims import DEPLOY, install_claims
-from support.management import Kubectl, until
+from support.management import Kubectl
 from support.patience import PATIENCE_S
 
 SECONDS = 60 * float(os.environ.get("SOAK_MINUTES", "30"))
@@ -93,7 +94,7 @@ def churn_objects(kubectl: Kubectl, prefix: str) -> None:
         return sum(bool(status.get("addressRef") or status.get("loadBalancer")) for status in statuses)
 
     kubectl("create", "--validate=false", "-f-", typed=manifest)
-    until(lambda: served() == 2 * CLIENTS)
+    wait_until(lambda: served() == 2 * CLIENTS)
     kubectl("delete", "-f-", typed=manifest)
 
 

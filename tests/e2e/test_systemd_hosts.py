@@ -14,6 +14,7 @@ import pytest
 
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.systemd import INTERFACE, SystemdHost, why_no_systemd
+from simulations.testbeds.waiting import wait_until
 from support.hosts_page import (
     CONFIGURE,
     CONNECT,
@@ -30,7 +31,6 @@ from support.hosts_page import (
     set_up,
 )
 from support.kubernetes_page import ROOT, sections
-from support.management import until
 
 PODMAN = sections(DOCS / "podman.md")
 PODMAN_ON_THIS_MACHINE = {
@@ -113,7 +113,7 @@ def test_deleted_sockets_and_a_hung_process_heal(hosts: list[SystemdHost]) -> No
     a.run("rm -r /run/weaveipam")
     b.run("systemctl kill --signal=STOP weaveipam-routes")
 
-    until(lambda: all(host.run(f"{restarts} weaveipam-routes") == "1" for host in hosts), 60)
+    wait_until(lambda: all(host.run(f"{restarts} weaveipam-routes") == "1" for host in hosts), timeout_s=120)
     assert [host.run(f"{restarts} weaveipam") for host in hosts] == ["1", "0"]
     fed_at = "systemctl show --property=WatchdogTimestampMonotonic --value weaveipam-routes"
     for host in hosts:

@@ -7,7 +7,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import wait_until
 from support.patience import PATIENCE_S
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorial.md"
@@ -69,14 +69,14 @@ def timeless(text: str) -> str:
 def compare(shell: Shell, command: str, shown: str) -> None:
     """Run a command. `...` stands for the rest of its output. `pools` and `status` may need time."""
     shown, more, _ = timeless(shown).partition("...\n")
-    deadline = time.monotonic() + (PATIENCE_S if command.endswith((" pools", " status")) else 0)
-    while True:
-        output = timeless(shell.run(command))
-        output = output[: len(shown)] if more else output
-        if output == shown or time.monotonic() > deadline:
-            break
-        time.sleep(1)
-    assert output == shown
+    length = len(shown) if more else None
+    wait_until(
+        lambda: timeless(shell.run(command))[:length],
+        f"`{command}` prints {shown!r}",
+        accept=lambda output: output == shown,
+        timeout_s=PATIENCE_S if command.endswith((" pools", " status")) else 0,
+        pause_s=1,
+    )
 
 
 def serve_page(shell: Shell, command: str) -> None:

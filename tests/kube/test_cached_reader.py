@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import aclosing
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import install_controller
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.cached_reader import CachedReader
 from weaveipam.kube.client import CONFIG_MAPS, Client, ForbiddenError, NotFoundError
@@ -43,12 +42,11 @@ async def test_reads_cost_requests_only_after_changes(api_server: ApiServer, tmp
             return type(error)
 
     async def settles_at(name: str, result: object, request_count: int) -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            while True:
-                await asyncio.sleep(0.02)
-                before = own.request_count
-                if (await read(name), own.request_count - before) == (result, request_count):
-                    return
+        async def read_and_count() -> tuple[object, int]:
+            before = own.request_count
+            return await read(name), own.request_count - before
+
+        await async_wait_until(read_and_count, accept=lambda found: found == (result, request_count))
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as admin:
         kubeconfig = tmp_path / "kubeconfig"

@@ -15,7 +15,7 @@ import pytest_asyncio
 from ring.ring import Peer
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.config.config import load
 from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
@@ -166,9 +166,8 @@ async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, t
 
     secret = KeySecret(client)
     await secret.read()
-    async with in_background(member.follow(client, ask)), asyncio.timeout(PATIENCE_S):
-        while seen.qsize() < 4:  # noqa: ASYNC110 - it only counts
-            await asyncio.sleep(0.05)
+    async with in_background(member.follow(client, ask)):
+        await async_wait_until(lambda: seen.qsize() >= 4)
 
     assert [UNSEALED, UNSEALED, UNSEALED, ring] == [seen.get_nowait() for _ in range(4)]
 

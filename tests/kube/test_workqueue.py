@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
+from simulations.testbeds.waiting import async_wait_until
 from support.clock import AdvancingClock
-from support.manager import until
 from weaveipam.controller.manager import in_background
 from weaveipam.kube.client import ConflictError, ExistsError
 from weaveipam.kube.workqueue import DONE, LONGEST_RETRY_S, Result, RetryError, Topic, WorkQueue
@@ -39,7 +39,7 @@ class Worked:
 
     async def calls(self) -> str:
         """The keys that were reconciled since the last time, once the queue is idle."""
-        await until(lambda: self.queue.is_idle)
+        await async_wait_until(lambda: self.queue.is_idle)
         calls, self._calls = self._calls, []
         return "".join(calls)
 
@@ -163,7 +163,7 @@ async def test_a_slow_call_does_not_lose_its_turn() -> None:
 
     async with working(reconcile, workers=2) as worked:
         worked.queue.add_all("abc")
-        await until(lambda: NEWS in worked.queue.topics)
+        await async_wait_until(lambda: NEWS in worked.queue.topics)
         written.set()
         await worked.calls()
         worked.queue.wake(NEWS)

@@ -8,7 +8,6 @@ import re
 import shutil
 import socket
 import struct
-import time
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
@@ -16,7 +15,7 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import wait_until
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.firewall import Firewall, FirewallInputs, remove_rules
@@ -117,9 +116,7 @@ def test_two_nodes_do_not_pass_a_packet_for_ever(segments: Segments, host: str, 
         pass_on(node)
     within(host, send)
 
-    deadline = time.monotonic() + PATIENCE_S
-    while not any(within(node, has_ended) for node in nodes):
-        assert time.monotonic() < deadline
+    wait_until(lambda: any(within(node, has_ended) for node in nodes))
 
 
 def test_rules_go_with_what_asked_for_them(host: str) -> None:

@@ -7,7 +7,6 @@ import json
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from ipaddress import ip_address
 from pathlib import Path
@@ -15,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts import forks
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import wait_until
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.client.sync_transport import Transport
 from weaveipam.config.routes import RoutesConfig
@@ -45,27 +44,19 @@ def daemon(tmp_path: Path) -> Iterator[tuple[str, Callable[[], None]]]:
     end()
 
 
-def wait(holds: Callable[[], object]) -> None:
-    """Waits until a condition is true."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline, "it never was"
-        time.sleep(0.02)
-
-
 def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> None:
     """Each new response wakes the main loop. While the daemon is down, the last response stays."""
     socket, end = daemon
     out, woken = io.StringIO(), threading.Event()
     answers = OwnersWatch(RoutesClient(socket), ["p"], PlainLog("json", Level.INFO, out), woken.set)
     answers.start()
-    wait(lambda: answers.view is not None and answers.view.known and answers.view.ready)
+    wait_until(lambda: answers.view is not None and answers.view.known and answers.view.ready)
     assert woken.is_set()
     assert not answers.why_stale
 
     before = answers.view
     end()
-    wait(lambda: answers.why_stale)
+    wait_until(lambda: answers.why_stale)
     assert answers.view == before
     assert json.loads(out.getvalue().splitlines()[-1])["event"] == "daemon-away"
 
@@ -77,7 +68,7 @@ def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> N
         RoutesClient(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
     )
     answers.start()
-    wait(lambda: answers.view is not None and answers.view.ready)
+    wait_until(lambda: answers.view is not None and answers.view.ready)
     pools = {
         "names": ["100::/64"],
         "services": ["10.50.0.0/24", "--gateway", "none"],
@@ -86,7 +77,9 @@ def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> N
     for name, options in pools.items():
         forks.run("--socket", socket, "pool", "create", name, "--range", *options).check_returncode()
 
-    wait(lambda: answers.view is not None and [pool.name for pool in answers.view.pools] == ["new", "p"])
+    wait_until(
+        lambda: answers.view is not None and [pool.name for pool in answers.view.pools] == ["new", "p"]
+    )
 
 
 def test_a_busy_cluster_takes_a_fifth_of_a_core() -> None:
@@ -113,30 +106,30 @@ def test_a_slow_name_server_holds_up_nothing() -> None:
 def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callable[[], None]]) -> None:
     """The node's address has its own key, is the same after a restart, and is released at the end."""
     client = RoutesClient(daemon[0])
-    wait(lambda: Path(daemon[0]).exists())
+    wait_until(lambda: Path(daemon[0]).exists())
     sources = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     sources.start({})
     sources.set_desired("n1", {4: "p"})
-    wait(lambda: sources.addresses)
+    wait_until(lambda: sources.addresses)
     held = Transport(daemon[0]).ask("GET", "/v1/allocations")
     assert [(allocation["key"], allocation["durable"]) for allocation in held] == [(key_of("n1", 4), True)]
 
     forks.run("--socket", daemon[0], "pool", "create", "q", "--range", "10.40.0.0/24").check_returncode()
     sources.set_desired("n1", {4: "q"})
-    wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.40.0."))
+    wait_until(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.40.0."))
     sources.set_desired("n1", {4: "p"})
-    wait(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.32.0."))
+    wait_until(lambda: sources.addresses and str(sources.addresses[4]).startswith("10.32.0."))
 
     before = sources.addresses
     client.release(key_of("n1", 4))  # as the controller does before it removes a range
     sources.set_desired("n1", {4: "p"}, [RoutedPool("p", ())])
-    wait(lambda: sources.addresses != before)
+    wait_until(lambda: sources.addresses != before)
 
     again = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)
     again.start(sources.addresses)
     again.set_desired("n1", {4: "p"})
     again.set_desired("n1", {})
-    wait(lambda: not again.addresses)
+    wait_until(lambda: not again.addresses)
     assert Transport(daemon[0]).ask("GET", "/v1/allocations") == []
 
 
@@ -164,7 +157,7 @@ def test_the_state_says_what_is_waited_for(tmp_path: Path) -> None:
     thread = threading.Thread(target=follower.run)
     thread.start()
     try:
-        wait(lambda: "cannot reach the daemon" in read_state(socket).detail)
+        wait_until(lambda: "cannot reach the daemon" in read_state(socket).detail)
     finally:
         follower.end()
         thread.join()

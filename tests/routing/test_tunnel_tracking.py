@@ -6,7 +6,6 @@ import io
 import shutil
 import socket
 import subprocess
-import time
 from dataclasses import replace
 from ipaddress import ip_address
 
@@ -14,6 +13,7 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
+from simulations.testbeds.waiting import wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.netlink import FAMILIES
@@ -127,9 +127,7 @@ def test_the_exemption_expires_unless_it_is_renewed(host: str, peer: str) -> Non
         return run(host, "nft -a list table inet weaveipam-tunnel").splitlines()[0]
 
     assert handle_at(0) == handle_at(0.05) != handle_at(0.15)
-    deadline = time.monotonic() + PATIENCE_S
-    while entries(host, peer) != 2:
-        assert time.monotonic() < deadline
+    wait_until(lambda: entries(host, peer) == 2)
 
 
 @pytest.mark.parametrize("program", ["iptables-nft", "iptables-legacy"])

@@ -17,7 +17,6 @@ import signal
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, fields, replace
@@ -31,10 +30,11 @@ from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
-from simulations.testbeds.hosts.routed_cluster import RoutesProcess
+from simulations.testbeds.hosts.routed_cluster import RoutesProcess, log_tails
 from simulations.testbeds.hosts.segments import UPLINK, Segments
 from simulations.testbeds.installation import ACCOUNT as POD_ACCOUNT
 from simulations.testbeds.installation import NAMESPACE, apply, install
+from simulations.testbeds.waiting import wait_until
 from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL
 from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import NODES, PODS, Client, ExistsError
@@ -291,13 +291,8 @@ class AnnouncingCluster(Closable):
         Raises:
             TimeoutError: time ran out. The message includes `what` and the logs of the routes processes.
         """
-        deadline = time.monotonic() + WAIT_TIMEOUT_S
-        while not (found := condition()):
-            if time.monotonic() > deadline:
-                logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]
-                raise TimeoutError("\n".join([f"timed out waiting until {what}", *logs]))
-            time.sleep(0.05)
-        return found
+        logs = partial(log_tails, self.routes)
+        return wait_until(condition, what, timeout_s=WAIT_TIMEOUT_S, pause_s=0.05, details=logs)
 
     def close(self) -> None:
         """Stops all processes and removes the network. Safe to call more than once."""

@@ -24,6 +24,7 @@ from typing import Any, ClassVar, TypeAlias
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.place import Place, within
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 WEAVEIPAM = (sys.executable, "-m", "weaveipam")
 """The command line that runs `weaveipam` with the current interpreter."""
@@ -33,7 +34,6 @@ Process: TypeAlias = subprocess.Popen[bytes] | forks.Forked
 READY_TIMEOUT_S = 60.0
 """Seconds to wait for `/readyz` to succeed after a start. Startup takes about a second on a slow machine."""
 
-_POLL_S = 0.05
 _LOG_TAIL_LINES = 25
 
 
@@ -218,25 +218,22 @@ class Daemon(Closable):
         """
         self.wait(lambda: self.ask("GET", "/readyz") is not None, "ready", timeout_s)
 
-    def wait(self, condition: Callable[[], bool], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
+    def wait(self, condition: Callable[[], object], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
         """
         Polls a condition until it is true. HTTP errors and connection errors count as false.
 
         Raises:
             DaemonError: the daemon exited, or time ran out. The message describes the condition as `what`.
         """
-        deadline = time.monotonic() + timeout_s
-        last: object = "false"
-        while True:
+
+        def probe() -> object:
             self.assert_running()
-            try:
-                if condition():
-                    return
-            except (HttpError, OSError) as error:
-                last = error
-            if time.monotonic() > deadline:
-                raise self._failure(f"not {what} after {timeout_s:g} s ({last})")
-            time.sleep(_POLL_S)
+            return condition()
+
+        try:
+            wait_until(probe, what, ignoring=(HttpError, OSError), timeout_s=timeout_s, pause_s=0.05)
+        except WaitTimeoutError as error:
+            raise self._failure(f"not {what} after {timeout_s:g} s ({error.last or 'false'})") from None
 
     def assert_running(self) -> None:
         """

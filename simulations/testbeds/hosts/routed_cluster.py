@@ -78,6 +78,12 @@ class RoutesProcess(Closable):
         return [json.loads(line) for line in lines if line.startswith("{")]
 
 
+def log_tails(routes: Mapping[str, RoutesProcess]) -> str:
+    """Returns the end of the log of each routes process that has been started, under its node's name."""
+    logs = {name: process.log for name, process in routes.items() if process.log.exists()}
+    return "\n".join(f"{name}:\n{log.read_text()[-1500:]}" for name, log in logs.items())
+
+
 class RoutedCluster(Closable):
     """A set of hosts, each with a daemon, a routes process and pods. Closing it removes all of them."""
 

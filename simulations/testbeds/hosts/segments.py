@@ -6,7 +6,6 @@ Host N on segment S has the addresses 172.30.S.N and fd30:S::N. The router is ho
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,6 +14,7 @@ from pyroute2 import IPRoute
 
 from simulations.testbeds.hosts.namespaces import Lab, port_of, veth
 from simulations.testbeds.hosts.place import GOSSIP_PORT, Place, within
+from simulations.testbeds.waiting import wait_until
 
 UPLINK = "eth0"
 """The interface that connects a host to its segment."""
@@ -110,13 +110,14 @@ def _build_host(segment: int, number: int) -> None:
 
 def _wait_for_carrier(*devices: str) -> None:
     """Waits for the devices' carrier, which can be a second late. Until then, the kernel drops packets."""
-    deadline = time.monotonic() + _CARRIER_S
     with IPRoute() as route:
-        for device in devices:
-            while route.link("get", ifname=device)[0].get("operstate") not in {"UP", "UNKNOWN"}:
-                if time.monotonic() > deadline:
-                    raise TimeoutError(f"{device} has no carrier")
-                time.sleep(0.01)
+        wait_until(
+            lambda: {route.link("get", ifname=device)[0].get("operstate") for device in devices},
+            f"there is a carrier on {', '.join(devices)}",
+            accept={"UP", "UNKNOWN"}.issuperset,
+            timeout_s=_CARRIER_S,
+            pause_s=0.01,
+        )
 
 
 def _add_addresses(route: IPRoute, index: int, segment: int, number: int) -> None:

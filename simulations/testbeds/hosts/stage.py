@@ -9,6 +9,7 @@ the limitation in `unavailable` and continues.
 
 from __future__ import annotations
 
+import operator
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -32,6 +33,7 @@ from simulations.testbeds.hosts.journal import Journal
 from simulations.testbeds.hosts.load import Clients
 from simulations.testbeds.hosts.processes import DaemonError, DaemonPlan, HttpError
 from simulations.testbeds.hosts.watcher import Reach, Watcher
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 from weaveipam.core.protocol.keyring import Key, KeyRing
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.keyring import KeyringFile
@@ -467,13 +469,16 @@ class HostStage:
         self.resume(*(name for name, host in self._hosts.items() if host.paused))
         self.start(*(name for name in self._hosts if name not in self._gone))
         self.journal.mark("phase", (), "all faults are healed")
-        deadline = time.monotonic() + SETTLE_S
-        while problems := self._problems(self._observe()):
-            if time.monotonic() > deadline:
-                text = f"no convergence within {SETTLE_S:g} s after healing: {'; '.join(problems)}"
-                self.journal.report_violation("convergence", text)
-                return
-            time.sleep(OBSERVE_FAST_S)
+        try:
+            wait_until(
+                lambda: self._problems(self._observe()),
+                accept=operator.not_,
+                timeout_s=SETTLE_S,
+                pause_s=OBSERVE_FAST_S,
+            )
+        except WaitTimeoutError as error:
+            text = f"no convergence within {SETTLE_S:g} s after healing: {'; '.join(error.last)}"
+            self.journal.report_violation("convergence", text)
 
     def judge(self) -> None:
         """

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from pathlib import Path
+
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 _UNIFIED = Path("/sys/fs/cgroup")
 _REMOVAL_S = 5.0
@@ -62,11 +63,10 @@ def remove(group: str) -> None:
     If they cannot be removed within `_REMOVAL_S` seconds, this gives up silently. The next kubelet that uses
     the cgroup then spends a minute cleaning them up. It is safe to call this more than once.
     """
-    deadline = time.monotonic() + _REMOVAL_S
     # In hybrid mode, runc also creates the group in a v2 hierarchy that has no controllers.
-    for hierarchy in (*hierarchies(), _UNIFIED / "unified"):
-        while not _try_remove(hierarchy / group) and time.monotonic() < deadline:
-            time.sleep(0.05)  # the kernel briefly counts processes that have just exited
+    paths = [hierarchy / group for hierarchy in (*hierarchies(), _UNIFIED / "unified")]
+    with suppress(WaitTimeoutError):  # the kernel briefly counts processes that have just exited
+        wait_until(lambda: [_try_remove(path) for path in paths], accept=all, timeout_s=_REMOVAL_S)
 
 
 def _try_remove(directory: Path) -> bool:

@@ -7,7 +7,7 @@ packets between the pods.
 
 from __future__ import annotations
 
-import time
+import operator
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -15,6 +15,7 @@ from contextlib import suppress
 from simulations.testbeds.kubernetes import findings, observe, probes, silent_outages, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.findings import Pod
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 SETTLE_S = 90.0
 """Seconds within which the cluster must recover from a fault."""
@@ -84,17 +85,14 @@ def wait_no_findings(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]
 
 
 def _wait(check: Callable[[], list[str]], timeout_s: float) -> list[str]:
-    deadline = time.monotonic() + timeout_s
-    while True:
-        try:
-            messages = check()
-        except OSError as error:  # a component is not responding yet
-            messages = [str(error)]
-        except _FinalError as error:
-            return error.messages
-        if not messages or time.monotonic() > deadline:
-            return messages
-        time.sleep(_PAUSE_S)
+    try:  # an OSError means that a component is not responding yet
+        return wait_until(
+            check, accept=operator.not_, ignoring=OSError, timeout_s=timeout_s, pause_s=_PAUSE_S
+        )
+    except _FinalError as error:
+        return error.messages
+    except WaitTimeoutError as error:
+        return [str(error.last)] if isinstance(error.last, OSError) else list(error.last)
 
 
 def _find_duplicates(cluster: Cluster) -> list[str]:

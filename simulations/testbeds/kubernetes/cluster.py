@@ -7,10 +7,10 @@ one started.
 
 from __future__ import annotations
 
+import operator
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -30,6 +30,7 @@ from simulations.testbeds.kubernetes.programs import (
     images_directory,
     program,
 )
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 _OWNER = "owner"
 """The file that identifies the process that must remove the cluster. A detached cluster has no such file."""
@@ -192,16 +193,19 @@ class Cluster:
         Pods cannot be created without that account. Raises `CannotStartError` on timeout.
         """
         names = {f"node/{self.node(number).name}" for number in numbers}
-        deadline = time.monotonic() + timeout_s
-        while True:
+
+        def find_absent() -> list[str]:
             known = self.control.kubectl(["get", "nodes", "--output=name"]).stdout.split()
+            if absent := names.difference(known):
+                return sorted(absent)
             account = self.control.kubectl(["get", "serviceaccount", "default", "--namespace=default"])
-            if names <= set(known) and account.returncode == 0:
-                return
-            if time.monotonic() > deadline:
-                absent = ", ".join(sorted(names - set(known))) or "the default service account"
-                raise CannotStartError(f"after {timeout_s:.0f} s the API server does not know {absent}")
-            time.sleep(0.2)
+            return ["the default service account"] if account.returncode else []
+
+        try:
+            wait_until(find_absent, accept=operator.not_, timeout_s=timeout_s, pause_s=0.2)
+        except WaitTimeoutError as error:
+            absent = ", ".join(error.last)
+            raise CannotStartError(f"after {timeout_s:.0f} s the API server does not know {absent}") from None
 
     def load(self, name: str = image.NAME) -> None:
         """Builds the weaveipam image and imports it into all nodes. Raises `CannotStartError` on failure."""

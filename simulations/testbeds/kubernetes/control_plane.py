@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 import subprocess
-import time
 from collections.abc import Sequence
 
 from simulations.testbeds.apiserver import ADMISSION_PLUGINS
@@ -21,6 +20,7 @@ from simulations.testbeds.kubernetes.network import Network
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.kubernetes.processes import Records, spawn
 from simulations.testbeds.kubernetes.programs import CannotStartError, program
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 API_SERVER = "kube-apiserver"
 _ETCD = "http://127.0.0.1:2379"
@@ -100,15 +100,19 @@ class ControlPlane:
 
     def wait_api_server(self) -> None:
         """Waits until the API server is ready. Raises `CannotStartError` if it exits or time runs out."""
-        deadline = time.monotonic() + _READY_TIMEOUT_S
-        while self.kubectl(["get", "--raw", "/readyz"], quiet=True).returncode != 0:
+
+        def is_ready() -> bool:
+            if self.kubectl(["get", "--raw", "/readyz"], quiet=True).returncode == 0:
+                return True
             if self._records.pid(API_SERVER) is None:
                 raise CannotStartError(f"the API server has exited:\n{self._log_tail()}")
-            if time.monotonic() > deadline:
-                raise CannotStartError(
-                    f"the API server is not ready after {_READY_TIMEOUT_S:.0f} s:\n{self._log_tail()}"
-                )
-            time.sleep(0.2)
+            return False
+
+        try:
+            wait_until(is_ready, timeout_s=_READY_TIMEOUT_S, pause_s=0.2)
+        except WaitTimeoutError:
+            message = f"the API server is not ready after {_READY_TIMEOUT_S:.0f} s:\n{self._log_tail()}"
+            raise CannotStartError(message) from None
 
     def stop(self) -> None:
         """Kills all control plane processes. Safe to call more than once."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import time
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import simulations
 from simulations.testbeds.kubernetes import observe
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.programs import CannotStartError
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 _READY_TIMEOUT_S = 120.0
 
@@ -52,12 +54,15 @@ def wait_nodes_ready(cluster: Cluster, began: float) -> float:
     Raises:
         CannotStartError: a node was not Ready in time.
     """
-    while True:
+
+    def find_unready() -> list[str]:
         nodes = observe.objects(cluster, "nodes")
-        waiting = [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
+        return [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
+
+    left_s = began + _READY_TIMEOUT_S - time.monotonic()
+    try:
+        wait_until(find_unready, accept=operator.not_, timeout_s=left_s, pause_s=0.2)
+    except WaitTimeoutError as error:
         elapsed_s = time.monotonic() - began
-        if not waiting:
-            return elapsed_s
-        if elapsed_s > _READY_TIMEOUT_S:
-            raise CannotStartError(f"not Ready after {elapsed_s:.0f} s: {', '.join(waiting)}")
-        time.sleep(0.2)
+        raise CannotStartError(f"not Ready after {elapsed_s:.0f} s: {', '.join(error.last)}") from None
+    return time.monotonic() - began

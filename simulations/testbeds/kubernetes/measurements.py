@@ -17,6 +17,7 @@ from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.processes import resources
 from simulations.testbeds.kubernetes.programs import CannotStartError
 from simulations.testbeds.kubernetes.runner import Plan
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 PODS_COUNT = 100
 _IDLE_S = 30.0
@@ -99,7 +100,6 @@ def _measure_reachability(cluster: Cluster, say: Say) -> list[Measure]:
     nodes = {node.name: node for node in cluster.nodes}
     known: dict[str, Pod] = {}
     waits = [0.0]
-    deadline = time.monotonic() + _READY_TIMEOUT_S
 
     def reach(pod: Pod, others: Collection[str]) -> float:
         began = time.monotonic()
@@ -107,13 +107,15 @@ def _measure_reachability(cluster: Cluster, say: Say) -> list[Measure]:
         unreachable = probes.unreachable(namespace, others, _REACH_TIMEOUT_S)
         return _READY_TIMEOUT_S if unreachable else time.monotonic() - began
 
+    def reach_new_pods(pool: ThreadPoolExecutor) -> int:
+        fresh = {pod.address: pod for pod in observe.pods(cluster) if pod.is_ready}
+        new = [pod for address, pod in fresh.items() if address not in known]
+        known.update(fresh)
+        waits.extend(pool.map(reach, new, [known.keys() - {pod.address} for pod in new]))
+        return len(known)
+
     with ThreadPoolExecutor(max_workers=16) as pool:
-        while len(known) < count:
-            fresh = {pod.address: pod for pod in observe.pods(cluster) if pod.is_ready}
-            new = [pod for address, pod in fresh.items() if address not in known]
-            known |= fresh
-            waits += pool.map(reach, new, [known.keys() - {pod.address} for pod in new])
-            _check_deadline(deadline)
+        _wait_for_pods(lambda: reach_new_pods(pool) >= count, pause_s=0)
     return [Measure("from two pods Ready until they reach each other", max(waits), 1, "s")]
 
 
@@ -151,10 +153,7 @@ def _measure_pod_startup(cluster: Cluster, say: Say) -> list[Measure]:
             reference.install(cluster)
         began = time.monotonic()
         workload.start(cluster, PODS_COUNT)
-        deadline = began + _READY_TIMEOUT_S
-        while sum(pod.is_ready for pod in observe.pods(cluster)) < PODS_COUNT:
-            _check_deadline(deadline)
-            time.sleep(0.5)
+        _wait_for_pods(lambda: sum(pod.is_ready for pod in observe.pods(cluster)) >= PODS_COUNT)
         times[uses_weaveipam].append(time.monotonic() - began)
         name = "weaveipam" if uses_weaveipam else "bridge and host-local"
         say(f"{PODS_COUNT} pods were Ready after {times[uses_weaveipam][-1]:.1f} s with {name}")
@@ -164,12 +163,11 @@ def _measure_pod_startup(cluster: Cluster, say: Say) -> list[Measure]:
 
 def _remove_pods(cluster: Cluster) -> None:
     workload.start(cluster, 0)
-    deadline = time.monotonic() + _READY_TIMEOUT_S
-    while observe.pods(cluster):
-        _check_deadline(deadline)
-        time.sleep(0.5)
+    _wait_for_pods(lambda: not observe.pods(cluster))
 
 
-def _check_deadline(deadline: float) -> None:
-    if time.monotonic() > deadline:
-        raise CannotStartError(f"pods were not as expected after {_READY_TIMEOUT_S:.0f} s")
+def _wait_for_pods(condition: Callable[[], bool], pause_s: float = 0.5) -> None:
+    try:
+        wait_until(condition, timeout_s=_READY_TIMEOUT_S, pause_s=pause_s)
+    except WaitTimeoutError:
+        raise CannotStartError(f"pods were not as expected after {_READY_TIMEOUT_S:.0f} s") from None

@@ -12,8 +12,8 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from simulations.testbeds.kubernetes import cgroups, nodefiles
@@ -23,6 +23,7 @@ from simulations.testbeds.kubernetes.network import Network
 from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWPID, in_network, in_node
 from simulations.testbeds.kubernetes.processes import Records, spawn
 from simulations.testbeds.kubernetes.programs import CannotStartError, node_plugins, program
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 CONTAINERD, KUBELET, PROXY = "containerd", "kubelet", "kube-proxy"
 _INIT = "init"
@@ -189,14 +190,11 @@ class Node:
         return in_node(pid, job)
 
     def _wait(self, condition: Callable[[], bool], log: str) -> None:
-        deadline = time.monotonic() + _BOOT_TIMEOUT_S
-        while not condition():
-            if not self.is_up or time.monotonic() > deadline:
-                text = (self.logs / log).read_text(errors="replace")
-                raise CannotStartError(
-                    f"{self.name} did not start; {self.logs / log} ends with:\n{text[-800:]}"
-                )
-            time.sleep(0.05)
+        with suppress(WaitTimeoutError):
+            wait_until(lambda: condition() or not self.is_up, timeout_s=_BOOT_TIMEOUT_S, pause_s=0.05)
+        if not condition():
+            text = (self.logs / log).read_text(errors="replace")
+            raise CannotStartError(f"{self.name} did not start; {self.logs / log} ends with:\n{text[-800:]}")
 
 
 def _command_name(pid: int) -> str:

@@ -10,6 +10,7 @@ from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.observe import ask, is_true, objects
+from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 from weaveipam.controller.nodes.removal import GRACE_S
 
 T = TypeVar("T")
@@ -41,17 +42,14 @@ def until(what: str, condition: Callable[[], T], say: Say) -> T:
 
     `what` describes the expected state for the progress message, and for the `FaultError` on timeout.
     """
-    began, why = time.monotonic(), ""
-    while time.monotonic() < began + WAIT_TIMEOUT_S:
-        try:
-            if result := condition():
-                say(f"{what}, after {time.monotonic() - began:.1f} s")
-                return result
-            why = ""
-        except OSError as error:  # a component is not responding yet
-            why = f" ({error})"
-        time.sleep(0.5)
-    raise FaultError(f"not true after {WAIT_TIMEOUT_S:.0f} s: {what}{why}")
+    began = time.monotonic()
+    try:  # an OSError means that a component is not responding yet
+        result = wait_until(condition, ignoring=OSError, timeout_s=WAIT_TIMEOUT_S, pause_s=0.5)
+    except WaitTimeoutError as error:
+        why = f" ({error.last})" if error.last else ""
+        raise FaultError(f"not true after {WAIT_TIMEOUT_S:.0f} s: {what}{why}") from None
+    say(f"{what}, after {time.monotonic() - began:.1f} s")
+    return result
 
 
 def pool_object(cluster: Cluster, name: str) -> dict[str, Any]:

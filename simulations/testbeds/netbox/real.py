@@ -15,7 +15,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
@@ -25,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import wait_until
 
 VARIABLE = "NETBOX_PREFIX"
 """The environment variable for the Python environment in which NetBox is installed."""
@@ -178,16 +178,13 @@ def _serve(home: Path, command: Sequence[str | Path], user: str | None = None) -
 
 def _wait(home: Path, attempt: Callable[[], object]) -> None:
     """Repeats an attempt to reach a server until it succeeds."""
-    deadline = time.monotonic() + START_S
-    while True:
-        try:
-            attempt()
-        except (OSError, RuntimeError) as error:
-            if time.monotonic() > deadline:
-                raise RuntimeError((home / "servers.log").read_text()[-2000:]) from error
-            time.sleep(0.2)
-        else:
-            return
+    wait_until(
+        attempt,
+        accept=lambda _: True,
+        ignoring=(OSError, RuntimeError),
+        timeout_s=START_S,
+        details=lambda: (home / "servers.log").read_text()[-2000:],
+    )
 
 
 def main() -> None:

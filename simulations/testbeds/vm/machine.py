@@ -8,13 +8,14 @@ network: https://www.qemu.org/docs/master/interop/qemu-ga-ref.html
 from __future__ import annotations
 
 import json
+import math
 import signal
 import socket
 import subprocess
-import time
 from base64 import b64decode
 from collections.abc import Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.kubernetes.processes import Records, spawn
 from simulations.testbeds.systemd import HostError, LinuxHost
 from simulations.testbeds.vm import image
+from simulations.testbeds.waiting import wait_until
 
 NAME = "vm"
 """The host name. A lab can have only one virtual machine."""
@@ -88,10 +90,11 @@ class VirtualMachine(LinuxHost):
     def run(self, commands: str) -> str:
         shell = [f"{_TIMEOUT_S}", "bash", "-euc", f"cd /root; {commands}"]
         process = self._call("guest-exec", {"path": "timeout", "arg": shell, "capture-output": True})
-        pause_s = 0.2
-        while not (status := self._call("guest-exec-status", process))["exited"]:
-            time.sleep(pause_s)
-            pause_s = min(1.5 * pause_s, 3.0)  # polling slows down an emulated CPU
+        read_status = partial(self._call, "guest-exec-status", process)
+        # The guest enforces the timeout. The pauses are long because polling slows down an emulated CPU.
+        status = wait_until(
+            read_status, accept=lambda status: status["exited"], timeout_s=math.inf, pause_s=3
+        )
         output, errors = (b64decode(status.get(stream, "")).decode() for stream in ("out-data", "err-data"))
         if status.get("exitcode") != 0:
             raise HostError(f"{NAME}: {commands}\n{output}{errors}")

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import ClaimCluster, install_claims, serving_claims
 from weaveipam.controller.machine_claims.metal3 import ADDRESSES, CLAIMS, POOLS
 from weaveipam.kube.access import from_kubeconfig
@@ -34,8 +35,8 @@ class LateAnswer(Client):
         assert self.cluster.leader is not None
         informers = self.cluster.leader.manager.controllers["machines"].informers
         (watched,) = (informer for informer in informers if informer.source.kind == ADDRESSES)
-        while key_of(item) in watched.objects:  # noqa: ASYNC110 - goes on before the object is reconciled
-            await asyncio.sleep(0)
+        # Continue before the object is reconciled.
+        await async_wait_until(lambda: key_of(item) not in watched.objects, pause_s=0)
         return item
 
 

@@ -14,8 +14,8 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply
+from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import ClaimCluster, install_claims, serving_claims
-from support.management import until
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.contract import MOVED
 from weaveipam.controller.machine_claims.controller import CLUSTERS
@@ -84,7 +84,7 @@ async def test_a_lost_node(any_kubeconfig: Path, pair: list[Daemon], own: Path) 
         assert "10.1.0.1" == await served(cluster, "first")
         await cluster.stop()
         lost.kill()
-        await asyncio.to_thread(until, lambda: left.ask("GET", "/v1/status")["members_alive"] == 1)
+        await async_wait_until(lambda: left.ask("GET", "/v1/status")["members_alive"] == 1)
         cluster.daemon = left
         cluster.start()
 

@@ -16,8 +16,9 @@ from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import apply, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
-from support.manager import ManagerRun, managing, until
+from support.manager import ManagerRun, managing
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import internal_client
 from weaveipam.controller.manager import Manager
@@ -64,7 +65,7 @@ class Plans:
             register(manager, is_private=is_private)
 
         self.run = await self._running.enter_async_context(managing(self._own, add, socket, self.reports))
-        await until(lambda: self.run.manager.controllers)
+        await async_wait_until(lambda: self.run.manager.controllers)
 
     async def stop(self) -> None:
         """Stops the controller, wherever it is."""

@@ -11,8 +11,9 @@ import pytest
 
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, install, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.loopback import own_place
-from support.manager import managing, until
+from support.manager import managing
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.bindings import NodesConfigMap
 from weaveipam.controller.nodes.controller import CHECK_S, node_of, register
@@ -103,7 +104,7 @@ async def test_a_cluster_ends_when_all_its_nodes_stay_deleted(
         async with managing(client, register, waiting.socket) as run:
             await run.settle()
             run.clock.advance(GRACE_S + CHECK_S)
-            await until(run.task.done)
+            await async_wait_until(run.task.done)
             assert await entry() == {"cluster": OLD_CLUSTER}
 
         async with managing(client, register, waiting.socket) as run:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.installation import NAMESPACE, install, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
@@ -65,8 +66,7 @@ async def test_it_is_cleared_while_routes_are_ready(any_kubeconfig: Path, tmp_pa
             return condition_of(await admin.get(NODES, name), kind).get("reason")
 
         async def until_cleared(name: str) -> None:
-            while await reason(name) != REASON:  # noqa: ASYNC110 - the API server is asked
-                await asyncio.sleep(0.05)
+            await async_wait_until(lambda: reason(name), accept=lambda found: found == REASON)
             assert condition_of(await admin.get(NODES, name), CONDITION)["status"] == "False"
 
         async with (

@@ -21,10 +21,10 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
 from simulations.testbeds.installation import install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.loopback import own_place
-from support.manager import ManagerRun, managing, until
-from support.patience import PATIENCE_S
+from support.manager import ManagerRun, managing
 from weaveipam.controller.manager import RETRY_S, Manager
 from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.controller.pools.controller import register
@@ -106,13 +106,13 @@ class Cluster:
 
     async def until_told(self, item: Object, reasons: set[str]) -> None:
         """Waits until the events of an object have these reasons."""
-        async with asyncio.timeout(PATIENCE_S):
-            while True:
-                events = (await self.client.listing(EVENTS, "default")).items
-                uid = item["metadata"]["uid"]
-                if reasons == {event["reason"] for event in events if event["involvedObject"]["uid"] == uid}:
-                    return
-                await asyncio.sleep(0.05)
+        uid = item["metadata"]["uid"]
+
+        async def read_reasons() -> set[str]:
+            events = (await self.client.listing(EVENTS, "default")).items
+            return {event["reason"] for event in events if event["involvedObject"]["uid"] == uid}
+
+        await async_wait_until(read_reasons, accept=lambda found: found == reasons)
 
     def definition(self, name: str) -> dict[str, Any]:
         """The table of a pool; empty if it does not exist."""
@@ -383,7 +383,7 @@ async def test_an_outdated_definition_changes_no_pool(
         del older["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["cooldown"]
         await admin.patch(DEFINITIONS, name, {"spec": older})
     async with controlled(path, daemon, tmp_path / "kubeconfig") as cluster:
-        await until(lambda: "lacks cooldown" in str(cluster.run.reports))
+        await async_wait_until(lambda: "lacks cooldown" in str(cluster.run.reports))
         assert not await cluster.item("pods")
 
         await cluster.client.patch(DEFINITIONS, name, {"spec": spec})

@@ -17,6 +17,7 @@ from cni.nad import NadIpam, read_nad
 from cni.nadstatus import NadStatus
 from cni.plugin import Plugin
 from simulations.testbeds.installation import NAMESPACE, apply, install, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.cluster import Cluster
 from support.machine_claims import DEPLOY
 from support.manager import managing
@@ -80,9 +81,7 @@ class Site:
     async def enable(self) -> None:
         """Applies the component, and waits until its RBAC permissions take effect."""
         await apply(self.admin, DEPLOY / "secondary-networks" / "controller-rbac.yaml")
-        async with asyncio.timeout(30):
-            while not await self.publisher.publish([]):  # noqa: ASYNC110 - no event reports this
-                await asyncio.sleep(0.05)
+        await async_wait_until(lambda: self.publisher.publish([]))
 
 
 @pytest.fixture

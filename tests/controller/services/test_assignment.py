@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ring.address import Family
-from support.manager import until
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import in_background
@@ -462,9 +462,9 @@ async def test_a_free_address_calls_few_services() -> None:
     queue = WorkQueue(reconcile, Clock(), lambda _key, _error: None)
     async with in_background(queue.run()):
         queue.add_all(range(1000))
-        await until(lambda: queue.is_idle)
+        await async_wait_until(lambda: queue.is_idle)
         queue.wake(topic)
-        await until(lambda: queue.is_idle)
+        await async_wait_until(lambda: queue.is_idle)
 
     assert called[1000:] == [0, 1]
 

@@ -12,6 +12,7 @@ import pytest
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import NAMESPACE, apply
+from simulations.testbeds.waiting import async_wait_until
 from support.balancing import ServiceCluster, addresses_of, serving_services
 from support.patience import PATIENCE_S
 from support.pledging import ADDRESSES, POOL, RANGE, Lan, pledging
@@ -61,12 +62,12 @@ async def test_a_change_of_mode_is_one_status_write(any_kubeconfig: Path, daemon
 
 async def until(cluster: ServiceCluster, kind: Kind, name: str, holds: Callable[[Object], object]) -> None:
     """Waits in real time for a state of the object with this name, in any namespace."""
-    async with asyncio.timeout(2 * PATIENCE_S):
-        while True:
-            items = (await cluster.client.listing(kind)).items
-            if any(item["metadata"]["name"] == name and holds(item) for item in items):
-                return
-            await asyncio.sleep(0.2)
+    await async_wait_until(
+        lambda: cluster.client.listing(kind),
+        accept=lambda found: any(item["metadata"]["name"] == name and holds(item) for item in found.items),
+        timeout_s=2 * PATIENCE_S,
+        pause_s=0.2,
+    )
 
 
 async def until_mode(cluster: ServiceCluster, mode: str) -> None:

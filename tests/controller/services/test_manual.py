@@ -13,7 +13,8 @@ import pytest
 import yaml
 
 from simulations.testbeds.hosts.processes import Daemon
-from support.balancing import offered, serving_services
+from simulations.testbeds.installation import wait_served
+from support.balancing import serving_services
 from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
 from weaveipam.controller.pools.spec import table_of
@@ -91,10 +92,10 @@ async def test_stored_groups_stay(any_kubeconfig: Path, version: str, mode: str)
     }
     async with Client(from_kubeconfig([any_kubeconfig])) as client, asyncio.timeout(PATIENCE_S):
         await client.create(DEFINITIONS, {**ours, "spec": {**ours["spec"], "versions": versions}})
-        await offered(client, old)
+        await wait_served(client, old)
         await client.create(old, item, "default")
         await client.patch(DEFINITIONS, ours["metadata"]["name"], {"spec": ours["spec"]})
-        await offered(client, replace(new, version="v2" if version == "v1" else "v1"))
+        await wait_served(client, replace(new, version="v2" if version == "v1" else "v1"))
 
         await client.patch(new, "a", {"status": {"ipam": "Cluster"}}, "default", part="status")
         stored = await client.get(new, "a", "default")

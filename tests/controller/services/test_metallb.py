@@ -12,7 +12,8 @@ import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
-from support.balancing import ServiceCluster, addresses_of, offered, serving_services
+from simulations.testbeds.installation import wait_served
+from support.balancing import ServiceCluster, addresses_of, serving_services
 from support.chart import needs_helm
 from support.kubernetes_page import ROOT, Kubectl, sections
 from weaveipam.kube import service_status
@@ -66,7 +67,7 @@ async def install_metallb(cluster: ServiceCluster) -> None:
         await cluster.client.create(
             DEFINITIONS, {"metadata": {"name": f"{kind.plural}.{kind.group}"}, "spec": spec}
         )
-        await offered(cluster.client, kind)
+        await wait_served(cluster.client, kind)
     for kind, name, settings in OBJECTS:
         await cluster.make(kind, name, settings)
     for port, (name, (notes, addresses)) in enumerate(SERVICES.items(), 1):

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts.processes import Daemon
-from support.balancing import offered, serving_services, v4
+from simulations.testbeds.installation import wait_served
+from support.balancing import serving_services, v4
 from weaveipam.controller.services.node_agents import AGENTS, announcers_of
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import Kind, Object
@@ -66,7 +67,7 @@ async def test_the_controller_tells_the_nodes(any_kubeconfig: Path, daemon: Daem
         await cluster.client.create(
             DEFINITIONS, {"metadata": {"name": "lbnodeagents.purelb.io"}, "spec": spec}
         )
-        await offered(cluster.client, AGENTS)
+        await wait_served(cluster.client, AGENTS)
         await cluster.make(AGENTS, "dmz", {"nodeSelector": DMZ, "local": {}})
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.10/32")})
         await cluster.service("a")

@@ -16,6 +16,7 @@ import pytest
 
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.installation import NAMESPACE, apply, define, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
 from weaveipam.controller.machine_claims.admission import AdmissionReviews
@@ -97,10 +98,7 @@ class Cluster:
 
     async def until_refused(self) -> None:
         """Waits until the API server asks the webhook."""
-        ends = time.monotonic() + PATIENCE_S
-        while not await self.is_refused():
-            assert time.monotonic() < ends, self.reports
-            await asyncio.sleep(0.1)
+        await async_wait_until(self.is_refused, pause_s=0.1, details=lambda: self.reports)
 
 
 @asynccontextmanager

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
@@ -16,6 +16,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import (
@@ -57,13 +58,6 @@ async def following(access: Access, reports: list[Report]) -> AsyncIterator[PodC
                 await task
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    """Waits until a condition is true."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not holds():  # noqa: ASYNC110  # another program makes it true
-            await asyncio.sleep(0.01)
-
-
 async def test_pods_are_found(any_kubeconfig: Path) -> None:
     """The cache has the pods of its own node, and treats a different UID as a different pod."""
     access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()
@@ -85,7 +79,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
 
         await client.create(PODS, pod("static", annotations={MIRROR_ANNOTATION: "of-the-kubelet"}), "shop")
         await client.create(PODS, pod("elsewhere", node="node-2"), "shop")
-        await until(lambda: len(directory.pods()) == 2)
+        await async_wait_until(lambda: len(directory.pods()) == 2)
         assert {"web", "static"} == {each.name for each in await directory.list_pods()}
         mirrored = (await directory.find("shop", "static", "of-the-kubelet")).pod
         assert mirrored is not None
@@ -94,7 +88,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
         assert (await directory.find("shop", "none")).pod is None
         for name in ("web", "static", "elsewhere"):
             await client.delete(PODS, name, "shop")
-        await until(lambda: not directory.pods())
+        await async_wait_until(lambda: not directory.pods())
     assert [] == reports
 
 
@@ -103,8 +97,8 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
     access, reports = from_kubeconfig([own_api_server.kubeconfig]), list[Report]()
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
-        await until(lambda: bool(directory.pods()))
-        await until(lambda: "default" in directory._namespaces)
+        await async_wait_until(lambda: bool(directory.pods()))
+        await async_wait_until(lambda: "default" in directory._namespaces)
         found = await directory.find("default", "known")
         directory.wait_s = SHORT_S
         own_api_server.stop()
@@ -146,7 +140,7 @@ async def test_a_server_that_fails_gets_few_requests() -> None:
         access = Access(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
         async with following(access, []) as directory, asyncio.TaskGroup() as group:
             finding = group.create_task(directory.find("shop", "web", "1"))
-            await until(lambda: len(asked_at) >= 4)
+            await async_wait_until(lambda: len(asked_at) >= 4)
             finding.cancel()
     for number, (before, after) in enumerate(pairwise(asked_at)):
         assert after - before >= PAUSE_S * 2**number
@@ -175,13 +169,13 @@ async def test_a_new_pod_gets_its_namespace_as_it_is_now(any_kubeconfig: Path) -
         for count, name in enumerate(("first", "second"), 1):
             await client.patch(NAMESPACES, "changing", {"metadata": {"labels": {"for": name}}})
             await client.create(PODS, pod(name), "changing")
-            await until(lambda: len(directory.pods()) == count)  # noqa: B023 - awaited at once
+            await async_wait_until(lambda: len(directory.pods()) == count)  # noqa: B023 - awaited at once
             namespace = (await directory.find("changing", name)).namespace
             assert namespace is not None
             assert name == namespace.labels["for"]
         for name in ("first", "second"):
             await client.delete(PODS, name, "changing")
-        await until(lambda: not directory.pods())
+        await async_wait_until(lambda: not directory.pods())
 
 
 async def test_the_pod_after_a_refusal_is_right() -> None:
@@ -197,7 +191,7 @@ async def test_the_pod_after_a_refusal_is_right() -> None:
         RawTestServer(answer, host="127.0.0.1") as server,
         following(Access(f"http://127.0.0.1:{server.port}"), reports) as directory,
     ):
-        await until(lambda: bool(reports))
+        await async_wait_until(lambda: bool(reports))
         found = await directory.find("shop", "web", "1")
 
     assert [about["annotations"]] * 2 == [part and part.annotations for part in found]
@@ -210,7 +204,7 @@ async def test_a_deletion_keeps_the_namespace_of_a_waiting_pod() -> None:
 
     async def answer(request: web.BaseRequest) -> web.Response:
         if request.path == PODS.path("shop", "web"):
-            await until(lambda: "shop" in directory._namespaces)
+            await async_wait_until(lambda: "shop" in directory._namespaces)
             directory._pods.take(Changes((), [old]))
         return web.json_response({"metadata": {**about, "uid": "2"}})
 
@@ -231,11 +225,11 @@ async def test_the_daemon_knows_whether_its_pod_is_ready(any_kubeconfig: Path) -
     async with Client(access) as client, following(access, []) as directory:
         new = pod("daemon", labels=dict([DAEMON_LABEL]), finalizers=["example.org/keep"])
         await client.create(PODS, new, access.namespace)
-        await until(lambda: not directory.is_daemon_ready())
+        await async_wait_until(lambda: not directory.is_daemon_ready())
         status = {"conditions": [{"type": "Ready", "status": "True"}]}
         await client.patch(PODS, "daemon", {"status": status}, access.namespace, part="status")
-        await until(directory.is_daemon_ready)
+        await async_wait_until(directory.is_daemon_ready)
         await client.delete(PODS, "daemon", access.namespace)
-        await until(lambda: not directory.is_daemon_ready())
+        await async_wait_until(lambda: not directory.is_daemon_ready())
         await client.patch(PODS, "daemon", {"metadata": {"finalizers": None}}, access.namespace)
-        await until(lambda: not directory.pods())
+        await async_wait_until(lambda: not directory.pods())

@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from typing import Any
 import pytest
 
 from ring.ring import Peer
+from simulations.testbeds.waiting import wait_until
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.sync_transport import Transport
 from weaveipam.config.config import Config, load
@@ -93,24 +93,19 @@ def start(tmp_path: Path) -> Any:
             command = [*renamed, *agent, *places, "--pool", "p=10.60.0.0/24", "--log-format", "json"]
             processes.append(subprocess.Popen(command, cwd=HOME, stderr=log))
         client = Transport(str(tmp_path / "api.sock"))
-        deadline = time.monotonic() + START_S
-        while not _answers(lambda: client.ask("GET", "/readyz")):
-            assert time.monotonic() < deadline, (tmp_path / "log").read_text()
-            time.sleep(0.1)
+        wait_until(
+            lambda: client.ask("GET", "/readyz"),
+            accept=lambda _: True,
+            ignoring=DaemonError,
+            timeout_s=START_S,
+            details=(tmp_path / "log").read_text,
+        )
         return client
 
     yield run
     for process in processes:
         process.kill()
         process.wait()
-
-
-def _answers(ask: Callable[[], object]) -> bool:
-    try:
-        ask()
-    except DaemonError:
-        return False
-    return True
 
 
 @pytest.mark.root

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Callable
 
 import pytest
 
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.daemon.transport import resolve
 from weaveipam.daemon.transport.resolve import Resolver, system_lookup
@@ -58,12 +58,6 @@ def _at_once(resolver: Resolver, host: str) -> list[str | None]:
     return said
 
 
-async def _until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
-        while not condition():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0)
-
-
 @pytest.mark.parametrize(
     ("family", "host", "expected"),
     [
@@ -90,7 +84,7 @@ async def test_a_slow_name_service_holds_up_nobody() -> None:
     resolver = _resolver(names)
 
     waiting = asyncio.ensure_future(_answer(resolver, "slow"))
-    await _until(lambda: names.asked == ["slow"])
+    await async_wait_until(lambda: names.asked == ["slow"])
     assert ["192.0.2.2"] == _at_once(resolver, "192.0.2.2")
     assert not waiting.done()
     names.open_gate.set()
@@ -131,7 +125,7 @@ async def test_a_stale_answer_serves_until_the_new_one_is_there() -> None:
     clock.now = resolve.CACHE_TTL_S
 
     assert ["192.0.2.1"] == _at_once(resolver, "peer")
-    await _until(lambda: _at_once(resolver, "peer") == ["192.0.2.9"])
+    await async_wait_until(lambda: _at_once(resolver, "peer") == ["192.0.2.9"])
 
 
 async def test_a_name_that_stops_resolving_keeps_its_address() -> None:
@@ -144,7 +138,7 @@ async def test_a_name_that_stops_resolving_keeps_its_address() -> None:
     for _ in range(3):
         clock.now += resolve.CACHE_TTL_S
         assert ["192.0.2.1"] == _at_once(resolver, "peer")
-        await _until(lambda: resolver._lookups_running == 0)
+        await async_wait_until(lambda: resolver._lookups_running == 0)
     assert names.asked == ["peer"] * 4
 
 
@@ -171,7 +165,7 @@ async def test_a_failure_is_told_once_until_the_name_is_found() -> None:
         clock.now += resolve.CACHE_TTL_S
         asked = len(names.asked)
         resolver.resolve("peer", lambda _address: None)
-        await _until(lambda: len(names.asked) > asked and resolver._lookups_running == 0)
+        await async_wait_until(lambda: len(names.asked) > asked and resolver._lookups_running == 0)
 
     await look_up_again()
     await look_up_again()
@@ -201,7 +195,7 @@ async def test_look_ups_have_a_bound() -> None:
     hanging = [
         asyncio.ensure_future(_answer(resolver, f"n{number}")) for number in range(resolve.LOOKUPS_MAX)
     ]
-    await _until(lambda: len(names.asked) == resolve.LOOKUPS_MAX)
+    await async_wait_until(lambda: len(names.asked) == resolve.LOOKUPS_MAX)
 
     assert [None] == _at_once(resolver, f"n{resolve.LOOKUPS_MAX}")
     names.open_gate.set()
@@ -216,7 +210,7 @@ async def test_waiting_callers_have_a_bound() -> None:
     names.open_gate.clear()
     resolver = _resolver(names)
     answers = [asyncio.ensure_future(_answer(resolver, "peer")) for _ in range(resolve.WAITING_MAX + 1)]
-    await _until(lambda: any(answer.done() for answer in answers))
+    await async_wait_until(lambda: any(answer.done() for answer in answers))
     names.open_gate.set()
 
     assert [None] + ["192.0.2.1"] * resolve.WAITING_MAX == await asyncio.gather(*answers)
@@ -247,7 +241,7 @@ async def test_a_look_up_that_outlives_the_resolver_is_not_heard() -> None:
 
     resolver.close()
     names.open_gate.set()
-    await _until(lambda: resolver._lookups_running == 0)
+    await async_wait_until(lambda: resolver._lookups_running == 0)
 
     assert said == []
 

@@ -13,6 +13,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
@@ -93,9 +94,7 @@ class _Node:
 
     async def counted(self, name: str, count: int) -> None:
         """Waits until a counter has reached a value."""
-        async with asyncio.timeout(PATIENCE_S):
-            while self.counters[name] < count:  # noqa: ASYNC110 - counters have no event
-                await asyncio.sleep(0)
+        await async_wait_until(lambda: self.counters[name] >= count, pause_s=0, details=lambda: self.counters)
 
     async def call(self, sent: bytes, host: str = "127.0.0.1") -> socket.socket:
         """Connects to this node with a plain socket, and sends these bytes."""
@@ -326,9 +325,7 @@ async def test_an_idle_connection_keeps_no_packet(cluster: _Cluster, cleanup: Ex
     cleanup.enter_context(await theirs.call(_frame(bytes(1000))))
     packet = await theirs.next()
 
-    async with asyncio.timeout(PATIENCE_S):
-        while sys.getrefcount(packet) > sys.getrefcount(nobody_elses):  # noqa: ASYNC110 - there is no event
-            await asyncio.sleep(0)
+    await async_wait_until(lambda: sys.getrefcount(packet) <= sys.getrefcount(nobody_elses))
 
 
 async def test_who_sends_garbage_is_hung_up_on(cluster: _Cluster, cleanup: ExitStack) -> None:

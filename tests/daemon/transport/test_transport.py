@@ -19,6 +19,7 @@ import pytest
 from simulations.simulator.world import network as simulated
 from simulations.simulator.world.timeline import Timeline
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Channel, Send
 from weaveipam.core.protocol.values import Endpoint
@@ -362,9 +363,7 @@ async def test_what_is_not_sent_is_counted(loopback: _Loopback) -> None:
     mine.send(Endpoint("127.0.0.1", 70000), b"x", Channel.DATAGRAM)
     mine.send(Endpoint("::1", 6783), b"x", Channel.DATAGRAM)
     mine.send(Endpoint("no..name", 6783), b"x", Channel.DATAGRAM)
-    async with asyncio.timeout(PATIENCE_S):
-        while mine.transport.counters["dropped.unresolved"] < 2:  # noqa: ASYNC110 - counters have no event
-            await asyncio.sleep(0)
+    await async_wait_until(lambda: mine.transport.counters["dropped.unresolved"] >= 2)
 
     assert mine.transport.counters["dropped.invalid-endpoint"] == 1
     assert set(module.COUNTERS) <= set(mine.transport.counters)
@@ -400,8 +399,9 @@ async def test_a_flood_that_nobody_reads_stays_bounded() -> None:
                 crowd[number % len(crowd)].sendto(b"%d" % number, deaf.bound)
                 if number % 50 == 0:
                     await asyncio.sleep(0)
-            while len(inbox) + inbox.dropped_count + deaf.counters["dropped.kernel"] < flood:  # noqa: ASYNC110 - see below
-                await asyncio.sleep(0)  # counters have no event
+            await async_wait_until(
+                lambda: len(inbox) + inbox.dropped_count + deaf.counters["dropped.kernel"] >= flood, pause_s=0
+            )
 
     assert deaf.counters["dropped.kernel"] == 0
     assert [b"%d" % number for number in range(flood - 100, flood)] == [

@@ -14,10 +14,10 @@ import pytest
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
+from simulations.testbeds.waiting import wait_until
 from support.add_on import NAD_CRD, configure_pod_network, nad
 from support.chart import needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell, user_of_new_cluster
-from support.management import until
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
@@ -95,7 +95,7 @@ def attach(user: User, node: Node) -> str:
 
 def wait_for_service(user: User) -> None:
     """Waits until a client outside the cluster reaches the Service."""
-    until(lambda: probes.fetch(user.cluster.network.control, SERVICE_ADDRESS, 80, 2) is None)
+    wait_until(lambda: probes.fetch(user.cluster.network.control, SERVICE_ADDRESS, 80, 2) is None)
 
 
 def install(user: User) -> None:
@@ -127,12 +127,12 @@ def add_and_lose_a_node(user: User, taken: set[str]) -> None:
     user.run(f"kubectl exec node-1 -- ping -c1 -W5 {address}")
 
     user.run(f"kubectl label node node-1 node-2 {EXCLUDED}=true")  # moves the Service to the new node
-    until(lambda: in_network(user.cluster.network.node(node.number), read_responding))
+    wait_until(lambda: in_network(user.cluster.network.node(node.number), read_responding))
     node.halt()
     user.run(f"kubectl delete node {node.name}; kubectl label node node-1 node-2 {EXCLUDED}-")
     user.run(f"kubectl delete --force pod/{node.name}; kubectl -n kube-system delete --force {daemon}")
     wait_for_service(user)
-    until(lambda: node.name not in {run["owner"] for run in observe.ask(user.nodes[0], "/v1/ring")})
+    wait_until(lambda: node.name not in {run["owner"] for run in observe.ask(user.nodes[0], "/v1/ring")})
     user.repeat(f"{WEAVEIPAM} check --all")
 
 
@@ -192,11 +192,11 @@ def test_each_feature_works_alone(user: User) -> None:
     rollout = commands.splitlines()[-1]
     user.run(f"{UPGRADE} {switch}; {rollout}")
     leftovers = re.compile(f"inet {SERVICE_ADDRESS}|WEAVEIPAM")
-    until(lambda: not any(leftovers.search(shell(node, "ip address; iptables-save")) for node in nodes))
+    wait_until(lambda: not any(leftovers.search(shell(node, "ip address; iptables-save")) for node in nodes))
     user.run(f"{UPGRADE}; {rollout}")
 
     shell(nodes[0], "rm /opt/cni/bin/weaveipam")
-    until(lambda: "weaveipam" in shell(nodes[0], "ls /opt/cni/bin"))
+    wait_until(lambda: "weaveipam" in shell(nodes[0], "ls /opt/cni/bin"))
     workload.apply(user.cluster, [NAD])
     user.repeat(f"kubectl get weavepools | grep {FIRST}")
     _, second = (attach(user, node) for node in nodes)

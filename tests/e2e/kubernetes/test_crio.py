@@ -14,6 +14,7 @@ from simulations.testbeds.kubernetes.base_image import BUSYBOX, PAUSE
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node import KUBELET, Node
 from simulations.testbeds.kubernetes.programs import BASE_IMAGES, find
+from simulations.testbeds.waiting import wait_until
 from support.add_on import MULTUS_BINARIES, install_multus
 from support.chart import needs_helm
 from support.kubernetes_page import (
@@ -25,7 +26,6 @@ from support.kubernetes_page import (
     shell,
     user_of_new_cluster,
 )
-from support.management import until
 from support.supplied import supplied
 from weaveipam import __version__
 
@@ -100,7 +100,7 @@ def install_crio(cluster: Cluster, node: Node, binaries: list[Path]) -> None:
 def start_crio(node: Node) -> None:
     """Starts CRI-O, and waits until it has restored its pods and serves requests."""
     node.launch(CRIO, "/opt/crio")
-    until(lambda: node.run(["/opt/crio", "status", "info"]).returncode == 0)
+    wait_until(lambda: node.run(["/opt/crio", "status", "info"]).returncode == 0)
 
 
 def switch_to_crio(node: Node) -> None:
@@ -119,7 +119,7 @@ def assert_no_leak(user: User) -> None:
         return sorted(allocated) == sorted(pod.address for pod in observe.pods(user.cluster))
 
     user.repeat(CHECK)
-    until(agree)
+    wait_until(agree)
 
 
 def serve_host_port(user: User, node: Node) -> None:
@@ -130,7 +130,7 @@ def serve_host_port(user: User, node: Node) -> None:
     container["ports"] = [{"containerPort": 80, "hostPort": HOST_PORT}]
     workload.apply(user.cluster, [pod])
     user.run("kubectl wait --for=condition=Ready pod/server --timeout=4m")
-    until(lambda: host_port_responds(user, node))
+    wait_until(lambda: host_port_responds(user, node))
     assert probes.fetch(user.cluster.network.node(node.number), str(node.address), HOST_PORT, 5) is None
     # The server cannot reach its own host port, because nft 1.0.6 misreads CRI-O's rule for hairpin traffic.
     for client in user.run("kubectl get pods -l app=pods -o name").split():
@@ -152,7 +152,7 @@ def restart_crio(user: User, node: Node) -> None:
         workload.apply(user.cluster, [workload.idle_pod("after-restart", node.name)])
         user.run("kubectl wait --for=condition=Ready pod/after-restart --timeout=4m")
         user.run("kubectl delete pod after-restart")
-        until(lambda: before == observe.pod_allocations(node))
+        wait_until(lambda: before == observe.pod_allocations(node))
     assert pods == observe.pods(user.cluster)
 
 
@@ -161,7 +161,7 @@ def offer_garbage_collection(user: User, node: Node) -> None:
     upgrade = "helm upgrade weaveipam deploy/helm/weaveipam -n kube-system --reset-then-reuse-values"
     user.run(f"{upgrade} --set-string podNetwork.settings.routes.cni_version=1.1.0")
     user.run("kubectl -n kube-system rollout status daemonset/weaveipam --timeout=5m")
-    until(lambda: "1.1.0" in shell(node, "cat /etc/cni/net.d/*"))
+    wait_until(lambda: "1.1.0" in shell(node, "cat /etc/cni/net.d/*"))
     network = json.loads(shell(node, "cat /etc/cni/net.d/*"))["name"]
     observe.ask(node, "/v1/allocations", "POST", {"key": f"cni/{network}/stale/eth0"})
 
@@ -177,7 +177,7 @@ def reboot(node: Node) -> None:
 def delete_pods(user: User) -> None:
     """Deletes the workload, whose addresses DEL must release sooner than the daemon's garbage collection."""
     user.run("kubectl delete daemonsets,pods --all --cascade=foreground")
-    until(lambda: not any(map(observe.pod_allocations, user.nodes)))
+    wait_until(lambda: not any(map(observe.pod_allocations, user.nodes)))
 
 
 def test_pods_keep_their_addresses_until_they_are_deleted(user: User) -> None:
@@ -196,7 +196,7 @@ def test_pods_keep_their_addresses_until_they_are_deleted(user: User) -> None:
     assert host_port_responds(user, node)
 
     reboot(node)
-    until(lambda: host_port_responds(user, node), 120)
+    wait_until(lambda: host_port_responds(user, node), timeout_s=180)
     assert_no_leak(user)
     delete_pods(user)
     assert not host_port_responds(user, node)

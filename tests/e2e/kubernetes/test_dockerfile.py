@@ -23,7 +23,7 @@ from simulations.testbeds.kubernetes.image import NAME
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.netbox.server import TOKEN, NetBoxServer
-from support.management import until
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 
 pytestmark = [pytest.mark.nightly, pytest.mark.sources, pytest.mark.root, pytest.mark.usefixtures("built")]
 
@@ -120,7 +120,7 @@ def test_a_daemon_needs_no_root(docker: Engine) -> None:
         docker, "--detach --cap-drop=ALL", "agent", "--bind=127.0.0.1:6783", "--pool=a=10.9.0.0/24"
     )
     ready = f"exec {container} sh -c 'weaveipam allocate --key one || true'"
-    until(lambda: "10.9.0." in docker.docker(ready), _PATIENCE_S)
+    wait_until(lambda: "10.9.0." in docker.docker(ready), timeout_s=TIMEOUT_S + _PATIENCE_S)
     (settings,) = json.loads(docker.docker(f"inspect {NAME}"))
 
     assert docker.docker(f"exec {container} stat --format=%u /proc/1") == "65532"
@@ -186,7 +186,9 @@ def integrations_work(cluster: Cluster, copy: Path) -> None:
         for directory in (copy, ROOT / "deploy" / "grpc"):
             kubectl(cluster, f"apply --kustomize {directory}")
         wait_rolled_out(cluster, "deployment/weaveipam-netbox", "deployment/weaveipam-grpc")
-        until(lambda: ("POST", "/api/ipam/ip-addresses/") in netbox.requests, _PATIENCE_S)
+        wait_until(
+            lambda: ("POST", "/api/ipam/ip-addresses/") in netbox.requests, timeout_s=TIMEOUT_S + _PATIENCE_S
+        )
         statuses = [
             status
             for pod in observe.objects(cluster, "pods")
@@ -213,7 +215,7 @@ def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
         cluster, "-n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam status -o json"
     )
     assert json.loads(status)["sealed"]
-    until(lambda: observe.objects(cluster, "weavepools"), _PATIENCE_S)
+    wait_until(lambda: observe.objects(cluster, "weavepools"), timeout_s=TIMEOUT_S + _PATIENCE_S)
 
     for name in PLUGINS:
         assert "not a dynamic executable" in cluster.node(2).run(["ldd", f"/opt/cni/bin/{name}"]).stderr
@@ -222,7 +224,7 @@ def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
     integrations_work(cluster, tmp_path / "netbox")
 
     kubectl(cluster, f"delete deployment {workload.NAME}")
-    until(lambda: not observe.pods(cluster), _PATIENCE_S)
+    wait_until(lambda: not observe.pods(cluster), timeout_s=TIMEOUT_S + _PATIENCE_S)
     kubectl(cluster, f"delete --kustomize {manifests}")
     kubectl(cluster, f"apply --kustomize {manifests / 'uninstall'}")
     wait_rolled_out(cluster, "daemonset/weaveipam-uninstall")

@@ -15,7 +15,7 @@ from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.faults import container_processes
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.silent_outages import problems
-from support.management import until
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 MORE_S = 60.0
@@ -67,8 +67,8 @@ def test_damage_heals_or_is_reported(cluster: Cluster) -> None:
         are_restarted = all(routes(node) - before[node.name] for node in (no_sockets, hung))
         return are_restarted and all(observe.address_of(cluster, node.name) for node in cluster.nodes[:3])
 
-    until(has_healed, MORE_S)
-    until(lambda: len(problems(cluster)) == 1)
+    wait_until(has_healed, timeout_s=TIMEOUT_S + MORE_S)
+    wait_until(lambda: len(problems(cluster)) == 1)
     (problem,) = problems(cluster)
     assert f"pod-without-network: Pod default/{broken.name} has" in problem
     assert 'plugin type="weaveipam-veth" failed' in problem

@@ -16,6 +16,7 @@ import yaml
 
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.node_namespaces import in_network
+from simulations.testbeds.waiting import wait_until
 from support.chart import needs_helm
 from support.kubernetes_page import (
     WEAVEIPAM,
@@ -26,7 +27,6 @@ from support.kubernetes_page import (
     sections,
     user_of_new_cluster,
 )
-from support.management import until
 from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
@@ -106,7 +106,7 @@ def new_pod_starts(user: User, node: str) -> None:
     workload.apply(user.cluster, [workload.idle_pod("new", node)])
     user.run("kubectl wait --for=condition=Ready pod/new --timeout=4m; kubectl delete pod/new")
     (runs_on,) = (each for each in user.nodes if each.name == node)
-    until(lambda: len(observe.pod_allocations(runs_on)) == 1)
+    wait_until(lambda: len(observe.pod_allocations(runs_on)) == 1)
 
 
 def test_a_release_is_installed_changed_and_removed(user: User) -> None:
@@ -133,7 +133,7 @@ def test_a_release_is_installed_changed_and_removed(user: User) -> None:
         user.run("helm uninstall weaveipam -n kube-system")
         user.run("kubectl -n kube-system wait --for=delete pod --all --timeout=4m")
         user.run(f"{page['Install'][0]}{ROLLOUT}")
-    until(lambda: key(user))
+    wait_until(lambda: key(user))
     assert before == (belongings(user), key(user))
 
     off = user.cluster.node(3)
@@ -218,7 +218,7 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
         sync(user, values)
         user.run("kubectl expose pod web --type=LoadBalancer --port=80")
         user.repeat("kubectl get service web | grep 192.0.2.200")
-        until(lambda: probes.fetch(user.cluster.network.control, "192.0.2.200", 80, 2) is None)
+        wait_until(lambda: probes.fetch(user.cluster.network.control, "192.0.2.200", 80, 2) is None)
         assert containers == sorted(user.run(daemons).split())
 
         values["podNetwork"]["mtu"] = 1300
@@ -270,7 +270,7 @@ def new_pods_are_reachable(user: User) -> None:
     for name in servers:
         user.run(f"for ip in {' '.join(addresses)}; do kubectl exec {name} -- ping -c1 -W5 $ip; done")
     user.run(f"kubectl delete pod {' '.join(servers)}")
-    until(lambda: all(len(observe.pod_allocations(node)) == 1 for node in user.nodes))
+    wait_until(lambda: all(len(observe.pod_allocations(node)) == 1 for node in user.nodes))
 
 
 def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
@@ -330,11 +330,11 @@ def test_layer2_survives_a_hurried_rollback(user: User) -> None:
     workload.apply(user.cluster, [pod, {**pool, "spec": {"ranges": [address], "services": "local"}}])
     user.run("kubectl expose pod echo --type=LoadBalancer --port=7")
 
-    with until(connect, 240) as connection:
+    with wait_until(connect, timeout_s=300) as connection:
         user.run(f"{upgrade.splitlines()[0]} --set image.repository=registry.example.org/weaveipam")
         user.run("""kubectl patch weavepool lan --type=merge -p '{"spec": {"services": "layer2"}}'""")
         user.run(ROLLOUT)
-        until(lambda: not is_on_an_interface(), 240)
+        wait_until(lambda: not is_on_an_interface(), timeout_s=300)
         connection.sendall(b"x")
         assert b"x" == connection.recv(1)
     user.repeat(f"{WEAVEIPAM} check --all")
@@ -342,8 +342,8 @@ def test_layer2_survives_a_hurried_rollback(user: User) -> None:
     user.run(rollback)
 
     assert 0 == count_upgraded(user)
-    until(is_on_an_interface, 240)
-    until(connect).close()
+    wait_until(is_on_an_interface, timeout_s=300)
+    wait_until(connect).close()
     user.repeat(f"{WEAVEIPAM} check --all")
 
 

@@ -18,10 +18,10 @@ import yaml
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.node import PROXY, Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support.chart import ROOT, needs_helm
 from support.flannel import OLD, OLD_RANGE, Flannel, ImitatedFlannel, OldNetwork
 from support.kubernetes_page import PATIENCE_S, PODS, WEAVEIPAM, User, sections, shell, user_of_new_cluster
-from support.management import until
 from support.product_images import KUBE_ROUTER, flannel_binaries, kube_router_binaries, load_image
 
 pytestmark = [
@@ -107,7 +107,7 @@ def reboot(user: User, node: Node, old: OldNetwork, *, enforced: bool) -> None:
     follow(user, "Reboot or add a node", node)
     assert "proto 87" in shell(node, "ip route")
     assert enforced == ("-A KUBE-ROUTER-FORWARD" in shell(node, "iptables-save -t filter"))
-    until(lambda: user.pods()[node.name] != before, PATIENCE_S)
+    wait_until(lambda: user.pods()[node.name] != before, timeout_s=TIMEOUT_S + PATIENCE_S)
     for key in keys:  # a real reboot releases them, but these nodes all keep the machine's boot ID
         observe.ask(node, f"/v1/allocations/{key}", "DELETE")
 
@@ -154,7 +154,7 @@ def assert_port(client: Path, server: Path, address: str, port: int, *, is_open:
             return connection.connect_ex((address, port)) == 0
 
     with in_network(server, partial(socket.create_server, (address, port), backlog=1024)):
-        until(lambda: connects() == is_open)  # kube-router needs a moment for a new pod
+        wait_until(lambda: connects() == is_open)  # kube-router needs a moment for a new pod
 
 
 def assert_sources(namespaces: dict[str, Path], service: str) -> None:
@@ -192,7 +192,7 @@ def assert_remaining(user: User, text: str) -> None:
     def details() -> list[str]:
         return [problem["detail"] for problem in observe.ask(user.nodes[0], "/v1/check")]
 
-    until(lambda: len(details()) == 1)
+    wait_until(lambda: len(details()) == 1)
     assert f"Still on the old network: {text}" in details()[0]
 
 
@@ -225,7 +225,7 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
         assert "10-flannel.conflist\n" == shell(second, "ls /etc/cni/net.d")
         assert "" == shell(second, "ss -Htuln 'sport >= 6781 and sport <= 6784'")
         assert_networks([OLD], [OLD])
-        until(lambda: "kube-proxy-masquerades-pods" in finding_kinds(first))
+        wait_until(lambda: "kube-proxy-masquerades-pods" in finding_kinds(first))
         follow(user, "Configure kube-proxy", first)
         for node in user.nodes:
             restart_proxy(user, node)
@@ -302,7 +302,7 @@ def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
     old = ImitatedFlannel()
     prepare(user, old)
     migrate(user, old, enforced=False)
-    until(lambda: finding_kinds(user.nodes[0]) == ["policies-not-enforced"])
+    wait_until(lambda: finding_kinds(user.nodes[0]) == ["policies-not-enforced"])
     user.run("kubectl delete networkpolicy pods")
     user.repeat(f"{WEAVEIPAM} check --all")
 
@@ -315,7 +315,7 @@ def test_policy_is_enforced_after_migration_from_flannel(user: User) -> None:
     load_image(user, KUBE_ROUTER, kube_router_binaries())
     prepare(user, old)
     migrate(user, old, enforced=False)
-    until(lambda: finding_kinds(first) == ["policies-not-enforced"])
+    wait_until(lambda: finding_kinds(first) == ["policies-not-enforced"])
     with disruption_check.pinging(user.cluster, observe.pods(user.cluster), print):
         follow(user, "NetworkPolicy", first)
         assert_only_selected_clients(user)
@@ -337,6 +337,6 @@ def test_policy_is_enforced_on_switched_nodes_during_migration(user: User) -> No
     user.run(f"kubectl apply -f - <<'END'\n{POLICY}END")
     first, second = user.nodes
     host, server = user.cluster.network.node(first.number), user.pods()[second.name]
-    until(lambda: probes.fetch(host, server, 80, 3))  # the temporary rule admitted every node
+    wait_until(lambda: probes.fetch(host, server, 80, 3))  # the temporary rule admitted every node
     assert_only_selected_clients(user)
     user.repeat(f"{WEAVEIPAM} check --all")

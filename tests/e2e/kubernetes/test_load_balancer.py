@@ -23,7 +23,7 @@ from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
-from support.management import until
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.services.responder import read_responding
 
@@ -112,7 +112,7 @@ def reach_all(namespace: Path, address: str, pods: set[str]) -> None:
         seen.update(fetch(namespace, address) for _ in range(4))
         return seen >= pods
 
-    until(has_all, SLOW_S)
+    wait_until(has_all, timeout_s=TIMEOUT_S + SLOW_S)
 
 
 def holders(cluster: Cluster, nodes: list[Node], address: str) -> list[Node]:
@@ -129,9 +129,15 @@ def serve(cluster: Cluster, source: dict[str, Any]) -> dict[str, str]:
     """Adds IPv6 to the pods' pool, and starts two pods behind a Service. Returns the node of each pod."""
     kubectl(cluster, "apply", "-f", str(DEPLOY / "services" / "definitions.yaml"))
     kubectl(cluster, "apply", "-k", str(DEPLOY / "services"))
-    until(lambda: cluster.control.kubectl(["get", "weavepool/pods"]).returncode == 0, SLOW_S)
+    wait_until(
+        lambda: cluster.control.kubectl(["get", "weavepool/pods"]).returncode == 0,
+        timeout_s=TIMEOUT_S + SLOW_S,
+    )
     change(cluster, "weavepool/pods", ranges=["10.32.0.0/13", "fd00:32::/64"])
-    until(lambda: all("fd00:32::" in str(observe.ask(node, "/v1/ring")) for node in cluster.nodes), SLOW_S)
+    wait_until(
+        lambda: all("fd00:32::" in str(observe.ask(node, "/v1/ring")) for node in cluster.nodes),
+        timeout_s=TIMEOUT_S + SLOW_S,
+    )
     kubectl(cluster, "wait", "--for=condition=Established", "crd/servicegroups.purelb.io")
     workload.apply(cluster, [source])
     workload.start(cluster, 2)
@@ -198,7 +204,7 @@ def check_open_connections(cluster: Cluster) -> None:
     def names() -> list[str]:
         return [node.name for node in holders(cluster, cluster.nodes, ADDRESSES[0])]
 
-    (name,) = until(lambda: len(found := names()) == 1 and found)
+    (name,) = wait_until(names, accept=lambda found: len(found) == 1)
     its_pod = ["--namespace=kube-system", "--selector=app.kubernetes.io/name=weaveipam"]
     its_pod.append(f"--field-selector=spec.nodeName={name}")
 
@@ -208,10 +214,10 @@ def check_open_connections(cluster: Cluster) -> None:
 
     with open_requests(cluster):
         kubectl(cluster, "delete", "pods", *its_pod)
-        until(is_replaced, SLOW_S)
+        wait_until(is_replaced, timeout_s=TIMEOUT_S + SLOW_S)
     with open_requests(cluster):
         kubectl(cluster, "label", "node", name, f"{EXCLUDED}=")
-        until(lambda: len(found := names()) == 1 and name not in found)
+        wait_until(lambda: len(found := names()) == 1 and name not in found)
     kubectl(cluster, "label", "node", name, f"{EXCLUDED}-")
 
 
@@ -235,16 +241,18 @@ def test_a_client_outside_reaches_the_pods(cluster: Cluster, source: dict[str, A
         return answering == {node.name for node in holders(cluster, cluster.nodes, address)}
 
     for address in ADDRESSES:
-        until(partial(is_local, address))
+        wait_until(partial(is_local, address))
 
-    (lost,) = until(lambda: len(found := holders(cluster, cluster.nodes, ADDRESSES[0])) == 1 and found)
+    (lost,) = wait_until(
+        lambda: holders(cluster, cluster.nodes, ADDRESSES[0]), accept=lambda found: len(found) == 1
+    )
     others = [node for node in cluster.nodes if node.number != lost.number]
     cluster.control.stop_api_server()
     lost.halt()
 
     for address in ADDRESSES:
         reach_all(outside, address, {pod for pod, node in pods.items() if node != lost.name})
-    until(lambda: all(len(holders(cluster, others, address)) == 1 for address in ADDRESSES))
+    wait_until(lambda: all(len(holders(cluster, others, address)) == 1 for address in ADDRESSES))
 
 
 def serve_echo(cluster: Cluster, addresses: list[str]) -> None:
@@ -298,7 +306,10 @@ def test_connections_survive_a_scale_up_and_a_new_node(cluster: Cluster) -> None
         return time.monotonic()
 
     with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
-        connections = [stack.enter_context(until(partial(connect, address), SLOW_S)) for address in addresses]
+        connections = [
+            stack.enter_context(wait_until(partial(connect, address), timeout_s=TIMEOUT_S + SLOW_S))
+            for address in addresses
+        ]
         before, grown_at = announcers(), pool.submit(grow)
         while not grown_at.done() or time.monotonic() < grown_at.result() + LONG_S:
             for connection in connections:

@@ -14,7 +14,8 @@ import yaml
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.kubernetes import install, observe, reference
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
-from support.management import named, until
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
+from support.management import named
 from tools.release import provider
 from tools.release.images import Image
 
@@ -102,7 +103,7 @@ def management() -> Iterator[Management]:
         cluster.start(2, print, with_image=True)
         reference.install(cluster)
         install.wait_nodes_ready(cluster, time.monotonic())
-        until(lambda: not any(node["spec"].get("taints") for node in observe.objects(cluster, "nodes")))
+        wait_until(lambda: not any(node["spec"].get("taints") for node in observe.objects(cluster, "nodes")))
         made = Management(cluster)
         made.kubectl("apply", "-f", "-", typed=yaml.safe_dump_all(map(named, definitions("v1beta2"))))
         yield made
@@ -120,13 +121,16 @@ def test_claims_are_served_through_failures_and_a_new_installation(management: M
     assert {0} == {
         status["restartCount"] for pod in management.pods() for status in pod["status"]["containerStatuses"]
     }
-    until(lambda: "10.20.0.100 is in use" in management.try_pool("10.20.0.150-10.20.0.199"), SLOW_S)
+    wait_until(
+        lambda: "10.20.0.100 is in use" in management.try_pool("10.20.0.150-10.20.0.199"),
+        timeout_s=TIMEOUT_S + SLOW_S,
+    )
 
     management.kubectl("-n", "kube-system", "delete", "pod", management.leader()["metadata"]["name"])
     management.claim("b")
 
     management.kubectl("delete", "-k", str(DEPLOY / "management"))
-    until(lambda: not management.pods(), SLOW_S)
+    wait_until(lambda: not management.pods(), timeout_s=TIMEOUT_S + SLOW_S)
     management.install()
     management.claim("c")
 
@@ -157,4 +161,7 @@ def test_the_provider_serves_claims_through_an_upgrade(management: Management) -
     management.claim("b")
 
     assert {"a": "10.20.0.100", "b": "10.20.0.101"} == management.addresses()
-    until(lambda: "10.20.0.100 is in use" in management.try_pool("10.20.0.101-10.20.0.199"), SLOW_S)
+    wait_until(
+        lambda: "10.20.0.100 is in use" in management.try_pool("10.20.0.101-10.20.0.199"),
+        timeout_s=TIMEOUT_S + SLOW_S,
+    )

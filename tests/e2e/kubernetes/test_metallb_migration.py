@@ -15,10 +15,10 @@ import pytest
 from simulations.testbeds import metallb
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.node_namespaces import in_network
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support import add_on
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import PATIENCE_S, User, sections, user_of_new_cluster
-from support.management import until
 from support.metallb import install_metallb
 from support.supplied import supplied
 from weaveipam.config.cluster_facts import EXCLUDED
@@ -86,7 +86,10 @@ def open_connections(user: User, addresses: Iterable[str]) -> Iterator[None]:
             echo()
 
     with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
-        connections = [stack.enter_context(until(partial(connect, it), PATIENCE_S)) for it in addresses]
+        connections = [
+            stack.enter_context(wait_until(partial(connect, it), timeout_s=TIMEOUT_S + PATIENCE_S))
+            for it in addresses
+        ]
         echoing = pool.submit(keep_echoing)
         try:
             yield
@@ -126,7 +129,7 @@ def test_there_and_back_and_there_again(user: User) -> None:
         user.run(START_METALLB)
         wait_for_speakers(user)
         user.run(UNINSTALL)
-        until(lambda: count_held(user) == 0, PATIENCE_S)
+        wait_until(lambda: count_held(user) == 0, timeout_s=TIMEOUT_S + PATIENCE_S)
     assert addresses == addresses_of(user)
 
     for name, address in (("s0", "192.0.2.219"), ("s1", addresses[0]), ("s0", addresses[1])):

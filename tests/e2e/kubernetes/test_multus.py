@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.kubernetes import observe, workload
+from simulations.testbeds.waiting import TIMEOUT_S, wait_until
 from support import add_on
 from support.add_on import nad
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import User, sections, shell, user_of_new_cluster
-from support.management import until
 from support.supplied import supplied
 
 pytestmark = [
@@ -112,7 +112,7 @@ def create_pods(user: User, networks: str, *names: str) -> None:
 
 def wait_for_pods(user: User, *names: str) -> list[str]:
     """Watches for duplicate IPs until these pods are Ready, and returns their secondary addresses."""
-    until(lambda: in_use(user) and running(user).keys() >= set(names), SLOW_S)
+    wait_until(lambda: in_use(user) and running(user).keys() >= set(names), timeout_s=TIMEOUT_S + SLOW_S)
     pods = running(user)
     return [address for name in names for address in pods[name]]
 
@@ -125,7 +125,7 @@ def ping(user: User, pod: str, addresses: list[str]) -> None:
 def assert_no_leak(user: User) -> None:
     """Waits until the sandboxes, Multus and the daemons agree on the addresses, and `check` is quiet."""
     reported = {address for addresses in running(user).values() for address in addresses}
-    until(lambda: reported == in_use(user) == allocated(user), SLOW_S)
+    wait_until(lambda: reported == in_use(user) == allocated(user), timeout_s=TIMEOUT_S + SLOW_S)
     user.repeat(CHECK)
 
 
@@ -154,10 +154,10 @@ def churn(user: User, networks: str) -> Iterator[None]:
         return [job["status"].get("succeeded", 0) for job in observe.objects(user.cluster, "jobs")]
 
     workload.apply(user.cluster, jobs)
-    until(lambda: all(completed()))
+    wait_until(lambda: all(completed()))
     yield
     before = completed()
-    until(lambda: all(now > then for now, then in zip(completed(), before, strict=True)))
+    wait_until(lambda: all(now > then for now, then in zip(completed(), before, strict=True)))
     user.run("kubectl delete jobs --all --cascade=foreground")
 
 
@@ -187,7 +187,7 @@ def delete_a_pod_without_multus(user: User) -> None:
     user.run(patch + """'{"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}}'""")
     user.run("kubectl -n kube-system wait --for=delete pod -l app=multus --timeout=2m")
     user.run("kubectl delete pod unnoticed")
-    until(lambda: address not in in_use(user))
+    wait_until(lambda: address not in in_use(user))
     assert address in allocated(user)
     user.run(patch + """'{"spec": {"template": {"spec": {"nodeSelector": null}}}}'""")
     add_on.wait_for_multus(user)
@@ -233,7 +233,7 @@ def test_pods_get_addresses_while_their_nads_change(user: User) -> None:
     assert_no_leak(user)
 
     user.run("kubectl delete deployments,pods,network-attachment-definitions --all --grace-period=1")
-    until(lambda: not user.run("kubectl get weavepools -o name"), SLOW_S)
+    wait_until(lambda: not user.run("kubectl get weavepools -o name"), timeout_s=TIMEOUT_S + SLOW_S)
     assert set() == allocated(user)
 
 
@@ -276,7 +276,7 @@ def roll_back(user: User) -> None:
     for pool in pools:
         user.run(f"pool={pool}\n{delete}")
     assert set() == allocated(user)
-    until(lambda: not user.run("kubectl get weavepools -o name"))
+    wait_until(lambda: not user.run("kubectl get weavepools -o name"))
 
 
 @pytest.mark.usefixtures("whereabouts_binaries")

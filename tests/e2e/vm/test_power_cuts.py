@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import WEAVEIPAM
 from simulations.testbeds.hosts.routed_cluster import RoutedCluster
 from simulations.testbeds.vm.machine import NAME, VirtualMachine
-from support.management import until
+from simulations.testbeds.waiting import wait_until
 from support.virtual_machine import ADDRESS, MARKS
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.client.sync_transport import Transport
@@ -47,7 +47,7 @@ def ask(machine: VirtualMachine, cluster: RoutedCluster) -> Ask:
     def send(*request: Any) -> Any:
         return within(cluster.lab.switch, partial(transport.ask, *request))
 
-    until(lambda: send("GET", "/v1/status")["ready"])
+    wait_until(lambda: send("GET", "/v1/status")["ready"])
     return send
 
 
@@ -86,9 +86,9 @@ def rebooted_alone(machine: VirtualMachine, cluster: RoutedCluster, ask: Ask) ->
     (before,) = (row for row in peer.ask("GET", "/v1/members") if row["name"] == NAME)
     with cluster.lab.gap("near", 0), cluster.lab.gap("far", 1):
         machine.power_on()
-        until(lambda: ask("GET", "/v1/status")["ready"])
+        wait_until(lambda: ask("GET", "/v1/status")["ready"])
         yield
-    until(lambda: cluster.cluster.rings() == [ask("GET", "/v1/ring")] * len(cluster.daemons))
+    wait_until(lambda: cluster.cluster.rings() == [ask("GET", "/v1/ring")] * len(cluster.daemons))
     subprocess.run([*WEAVEIPAM, "check", "--all", "--wait", f"--socket={peer.socket}"], check=True)
     assert ask("GET", "/v1/status")["incarnation"] == before["incarnation"]
 

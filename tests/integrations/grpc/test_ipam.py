@@ -9,7 +9,7 @@ import socket
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +22,7 @@ from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, HttpError
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import async_wait_until
 from support.grpc_calls import Caller, refusal, serving
 from support.patience import PATIENCE_S
 from weaveipam.client import internal_client as requests
@@ -67,13 +68,6 @@ def lonely() -> Iterator[Daemon]:
         Daemon(replace(single_daemon(Path(directory)).plan, preset="test")) as daemon,
     ):
         yield daemon
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    """Waits for a condition."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not holds():  # noqa: ASYNC110 - another process changes it
-            await asyncio.sleep(0.02)
 
 
 async def events(watch: Any, count: int) -> list[tuple[str, str]]:
@@ -201,16 +195,17 @@ async def test_deadlines_limits_and_cancelling(lonely: Daemon) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as silent, Daemon(plan) as daemon:
         silent.bind(other)
         daemon.start()
-        await until(daemon.socket.exists)
+        await async_wait_until(daemon.socket.exists)
         async with serving(daemon, calls_max=1) as ipam:
-            while "no daemon" in (await refusal(ipam("Lookup", subject="k")))[2]:  # noqa: ASYNC110 - it starts
-                await asyncio.sleep(0.05)
+            await async_wait_until(
+                lambda: refusal(ipam("Lookup", subject="k")), accept=lambda error: "no daemon" not in error[2]
+            )
             waiting = ipam("Allocate", key="k")
-            await until(lambda: daemon.ask("GET", "/v1/status")["pending"] == 1)
+            await async_wait_until(lambda: daemon.ask("GET", "/v1/status")["pending"] == 1)
             assert (await refusal(ipam("ListPools")))[:2] == ("UNAVAILABLE", "overloaded")
             assert (await replace(ipam, service=HEALTH)("Check")).status == 2
             waiting.cancel()
-            await until(lambda: daemon.ask("GET", "/v1/status")["pending"] == 0)
+            await async_wait_until(lambda: daemon.ask("GET", "/v1/status")["pending"] == 0)
             async with asyncio.timeout(PATIENCE_S):  # a busy machine can miss the half second
                 while (await refusal(replace(ipam, timeout_s=1)("Allocate", key="k")))[1] != "not-ready":
                     pass

@@ -14,9 +14,9 @@ import pytest
 
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.relay import Relay
+from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.network_plans import GATEWAY, claim, instance, prefix
-from support.patience import PATIENCE_S
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.errors import PlanError, Reason
@@ -56,9 +56,11 @@ class Vpc:
 
     async def settled(self) -> None:
         """Waits until both daemons know the same decisions."""
-        async with asyncio.timeout(PATIENCE_S):
-            while await self.a.revision() != await self.b.revision():  # noqa: ASYNC110 - another process
-                await asyncio.sleep(0.02)
+
+        async def agree() -> bool:
+            return await self.a.revision() == await self.b.revision()
+
+        await async_wait_until(agree)
 
 
 @pytest.fixture
@@ -246,9 +248,7 @@ async def test_time_to_live(vpc: Vpc) -> None:
         await vpc.a.claim(read_claim(claim(vpc.name.name, name, kind="loopback")), ttl_s=ttl_s)
         for name, ttl_s in reversed(times.items())
     ]
-    async with asyncio.timeout(PATIENCE_S):
-        while not (expired := await vpc.b.expire()):  # noqa: ASYNC110 - another process
-            await asyncio.sleep(0.1)
+    expired = await async_wait_until(vpc.b.expire, pause_s=0.1)
     assert expired == [(vpc.name, held[-1].owner)]
     assert await vpc.a.stale(held) == held[-1:]
 

@@ -6,7 +6,6 @@ import asyncio
 import io
 import json
 import re
-import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, aclosing, contextmanager
 from ipaddress import ip_interface, ip_network
@@ -22,6 +21,7 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.netbox.database import ADDRESSES, PREFIXES, RANGES, TAGS, TENANTS, VRFS, Record
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
 from weaveipam.client import internal_client
@@ -104,12 +104,10 @@ def described(server: NetBoxServer, table: str = ADDRESSES) -> dict[str, str]:
     return {each.get("address") or each["prefix"]: each["description"] for each in server.database.all(table)}
 
 
-async def until(holds: Callable[[], object], sync: Synchronizer | None = None) -> None:
-    """Waits for a condition. Runs rounds of `sync` meanwhile, since addresses may be in transfer."""
-    end = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < end, sync and sync.problems
-        await (sync.once() if sync else asyncio.sleep(0.02))
+async def sync_until(holds: Callable[[], object], sync: Synchronizer) -> None:
+    """Runs rounds of `sync` until a condition is true, because addresses may be in transfer."""
+    if not holds():
+        await async_wait_until(sync.once, accept=lambda _: holds(), details=lambda: sync.problems)
 
 
 async def kinds(sync: Synchronizer) -> list[str]:
@@ -129,7 +127,7 @@ async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxS
     for number in range(13):
         given = allocate(daemons[number % 2], "grow", f"grow-{number}")
         await sync.once()
-    await until(lambda: "no free" in "".join(sync.problems["source"]), sync)
+    await sync_until(lambda: "no free" in "".join(sync.problems["source"]), sync)
 
     assert pool_of(daemons[0], "grow")["ranges"] == ["10.1.0.0/29", "10.1.0.8/29", "10.2.0.8/29"]
     assert pool_of(daemons[0], "grow")["gateways"] == ["10.1.0.1", "10.1.0.9", "10.2.0.9"]
@@ -294,7 +292,7 @@ async def test_special_pools_take_only_what_helps(
     server.database.add(PREFIXES, prefix="10.6.0.0/16")
     create(daemons[0], "limited", "10.7.0.0/29", limit=1)
     create(daemons[0], "nodes", "10.7.1.0/24", per_node=["/25"])
-    await until(lambda: len(pool_of(daemons[0], "nodes")["blocks"] or ()) == 2)
+    await async_wait_until(lambda: len(pool_of(daemons[0], "nodes")["blocks"] or ()) == 2)
     sync = build(source=("pool=limited,prefix=10.6.0.0/16", "pool=nodes,prefix=10.6.0.0/16"), mirror="nodes")
     allocate(daemons[1], "nodes", "nodes")
 
@@ -302,7 +300,7 @@ async def test_special_pools_take_only_what_helps(
 
     assert ("has the setting limit" in problem, sync.added) == (True, ["10.6.0.0/24"])
     daemons[1].ask("DELETE", "/v1/allocations/nodes")
-    await until(lambda: list(described(server)) == ["10.6.0.1/24"], sync)
+    await sync_until(lambda: list(described(server)) == ["10.6.0.1/24"], sync)
 
 
 async def test_the_mirror_follows_the_cluster(
@@ -331,7 +329,7 @@ async def test_the_mirror_follows_the_cluster(
     before = described(server)
     server.database.all(ADDRESSES)[0].update(description="[weaveipam:c] edited", comments="kept")
     a.ask("DELETE", "/v1/allocations/rack")
-    await until(lambda: not described(server, PREFIXES), build(mirror="bulk"))
+    await sync_until(lambda: not described(server, PREFIXES), build(mirror="bulk"))
     assert (described(server), server.database.all(ADDRESSES)[0]["comments"]) == (before, "kept")
 
 
@@ -378,7 +376,7 @@ async def test_records_of_others_are_left_alone(
     for last in range(10, 16):
         daemons[0].ask("DELETE", f"/v1/allocations/mixed-{last}")
 
-    await until(lambda: len(described(server)) == 3, sync)
+    await sync_until(lambda: len(described(server)) == 3, sync)
     assert (described(server), await sync.once()) == ({**others, "10.9.0.15/24": "mine"}, [])
 
 
@@ -391,7 +389,7 @@ async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServe
         task = tasks.create_task(sync.run())
         for number in range(3):
             allocate(daemons[1], "down", f"down-{number}")
-        await until(lambda: len(sync.mirror.backlog()) == 3 and sync.problems["mirror"])
+        await async_wait_until(lambda: len(sync.mirror.backlog()) == 3 and sync.problems["mirror"])
         async with aiohttp.request("GET", f"http://127.0.0.1:{port}/metrics") as response:
             assert re.search(r"^weaveipam_netbox_backlog 3", await response.text(), re.MULTILINE)
         async with aiohttp.request("GET", f"http://127.0.0.1:{port}/healthz") as response:
@@ -399,7 +397,7 @@ async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServe
 
         server.faults += [Fault(409, "POST"), Fault(500, "POST", is_executed=True), Fault(429)]
         server.expired.clear()
-        await until(lambda: not sync.problems["mirror"])
+        await async_wait_until(lambda: not sync.problems["mirror"])
         task.cancel()
 
     assert (len(described(server)), sync.mirror.backlog()) == (3, [])
@@ -417,13 +415,15 @@ async def test_a_silent_member_deletes_nothing(
     await build(mirror="silent").once()
     b.kill()
     try:
-        await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+        await async_wait_until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
         allocate(a, "silent", "later")
         problems = await build(mirror="silent", source="pool=waits,prefix=10.12.0.0/16").once()
     finally:
         b.start()
         b.wait_ready(PATIENCE_S)
-        await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
+        await async_wait_until(
+            lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"}
+        )
 
     assert problems == ["no record is deleted, because b did not respond"]
     assert (len(described(server)), len(described(server, PREFIXES))) == (4, 2)
@@ -438,17 +438,19 @@ async def test_records_go_with_their_member(
     with pair(tmp_path_factory.mktemp("nb")) as (a, b):
         allocate(b, "pods", "at-b")
         sync = build(mirror="*", socket=str(a.socket))
-        await until(lambda: described(server), sync)
+        await sync_until(lambda: described(server), sync)
         if how == "leave":
             b.ask("DELETE", "/v1/allocations/at-b")
         else:
             b.kill()
-            await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+            await async_wait_until(
+                lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")}
+            )
         socket = (b if how == "leave" else a).socket
         result = CliRunner().invoke(program, [*how.split(), "--socket", str(socket)])
         assert result.exit_code == 0, result.output
 
-        await until(lambda: not described(server), sync)
+        await sync_until(lambda: not described(server), sync)
 
 
 @pytest.mark.parametrize(("number", "gateway"), [(13, "10.13.0.6"), (14, "none")])
@@ -515,7 +517,7 @@ async def test_an_uncommitted_address_of_another_client_is_excluded(
     sync = build(source="pool=raced,prefix=10.58.0.0/16,manual=true,subnet=none")
     async with asyncio.TaskGroup() as tasks, server.address_lock:
         syncing = tasks.create_task(sync.once())
-        await until(lambda: syncing.done() or ("POST", f"/api/{ADDRESSES}/") in server.requests)
+        await async_wait_until(lambda: syncing.done() or ("POST", f"/api/{ADDRESSES}/") in server.requests)
         server.database.add(ADDRESSES, address="10.58.0.1/16")
 
     assert (syncing.result(), pool_of(daemons[0], "raced")["excluded"]) == ([], ["10.58.0.1"])
@@ -550,7 +552,7 @@ async def test_an_interrupted_write_leaves_no_staged_record(
     sync = build(mirror=name)
     assert ("status 502" in (await sync.once())[0], len(described(server))) == (True, 1)
 
-    await until(
+    await sync_until(
         lambda: list(described(server)) == [f"10.{number}.0.1/32"], build(mirror=name) if restarts else sync
     )
     assert offered == []
@@ -678,18 +680,20 @@ async def test_later_records_stay_out_of_use(
     assert set(await kinds(sync)) == {"taken", "unreserved", "unprotected"}
     b.kill()
     try:
-        await until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
+        await async_wait_until(lambda: "dead" in {member["state"] for member in a.ask("GET", "/v1/members")})
         (problem,) = await sync.once()
         assert "10.54.0.2 is taken: late-a on a" in problem
         assert pool_of(a, "late")["reserved"] == ["10.54.0.2", "10.54.0.4-10.54.0.254"]
     finally:
         b.start()
         b.wait_ready(PATIENCE_S)
-        await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
+        await async_wait_until(
+            lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"}
+        )
 
     a.ask("DELETE", "/v1/allocations/late-a")
     assert allocate(a, "late", "late-next")["address"] == "10.54.0.3"
-    await until(lambda: len(sync.added) == 2, sync)
+    await sync_until(lambda: len(sync.added) == 2, sync)
 
 
 async def test_the_next_user_gets_a_new_record(
@@ -739,7 +743,7 @@ async def test_the_address_of_an_interface_stays(
     record["assigned_object_id"] = 1
     a.ask("DELETE", "/v1/allocations/vm-1")
 
-    await until(lambda: sync.reserved == ["10.56.0.9"], sync)
+    await sync_until(lambda: sync.reserved == ["10.56.0.9"], sync)
     assert await kinds(build(mirror="primary")) == ["assigned"]
     allocate(a, "primary", "vm-2", address="10.56.0.9")
     assert "Unassign it" in (await sync.once())[0]
@@ -787,9 +791,9 @@ async def test_check_follows_the_running_process(
     sync = build(mirror="pods", interval=0.01)
     async with asyncio.TaskGroup() as tasks:
         task = tasks.create_task(sync.run())
-        await until(lambda: "Token expired" in checked(daemons[0]).get("netbox-failed", ""))
+        await async_wait_until(lambda: "Token expired" in checked(daemons[0]).get("netbox-failed", ""))
         server.expired.clear()
-        await until(lambda: not checked(daemons[0]))
+        await async_wait_until(lambda: not checked(daemons[0]))
         task.cancel()
 
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 import socket
 import struct
 import subprocess
-import time
 from functools import partial
 
 from simulations.testbeds.hosts.place import within
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import wait_until
 
 
 def advertised(host: str) -> str:
@@ -22,11 +21,9 @@ def advertise(router: str, device: str, host: str) -> None:
     """Advertises a default route on a device of the router, until the host has it."""
     command = ["ip", "address", "replace", "fe80::2/64", "dev", device, "nodad"]
     within(router, lambda: subprocess.run(command, check=True))
-    ends = time.monotonic() + PATIENCE_S
-    while not advertised(host):
-        assert time.monotonic() < ends, "no advertisement has arrived"
-        within(router, partial(_send, device))
-        time.sleep(0.05)
+    if not advertised(host):
+        send = partial(within, router, partial(_send, device))
+        wait_until(send, "an advertisement arrives", accept=lambda _: advertised(host), pause_s=0.05)
 
 
 def _send(device: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -11,7 +10,6 @@ from typing import Any
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, install_controller
 from support.machine_claims import DEPLOY, ClaimCluster
-from support.patience import PATIENCE_S
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import controller
 from weaveipam.controller.services.patches import CONDITION
@@ -24,8 +22,6 @@ from weaveipam.kube.client import (
     NAMESPACES,
     Client,
     ExistsError,
-    Kind,
-    NotFoundError,
     Object,
 )
 from weaveipam.kube.objects import condition_of
@@ -141,13 +137,3 @@ async def serving_services(
                     for item in await cluster.items(kind):
                         await admin.delete(kind, item["metadata"]["name"], namespace)
     assert not [report for report in cluster.reports if report.level is Level.ERROR]
-
-
-async def offered(client: Client, kind: Kind = GROUPS) -> None:
-    """Waits until the API server serves a resource kind."""
-    async with asyncio.timeout(PATIENCE_S):
-        while True:
-            with suppress(NotFoundError):
-                await client.listing(kind)
-                return
-            await asyncio.sleep(0.05)

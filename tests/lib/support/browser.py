@@ -7,14 +7,16 @@ import base64
 import json
 import os
 import shutil
-import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import aiohttp
+
+from simulations.testbeds.waiting import WaitTimeoutError, async_wait_until
 
 START_S = 30.0
 """How long the browser may take to start on a busy machine."""
@@ -97,13 +99,12 @@ class Page:
 
     async def wait(self, expression: str, wait_s: float = WAIT_S) -> Any:
         """Waits until an expression is true, and returns its value."""
-        until = time.monotonic() + wait_s
-        while True:
-            with suppress(NavigatedError):
-                if value := await self.evaluate(expression):
-                    return value
-                assert time.monotonic() < until, f"{expression} is not true: {await self.text()}"
-            await asyncio.sleep(0.05)
+        evaluate = partial(self.evaluate, expression)
+        try:
+            return await async_wait_until(evaluate, expression, ignoring=NavigatedError, timeout_s=wait_s)
+        except WaitTimeoutError as error:
+            error.add_note(f"The page shows: {await self.text()}")
+            raise
 
     async def wait_text(self, wanted: str, selector: str = "body") -> None:
         """Waits until an element shows this text."""
@@ -218,12 +219,9 @@ async def browsing(profile: Path) -> AsyncIterator[Page]:
 
 async def _port(file: Path, process: asyncio.subprocess.Process) -> int:
     """The port on which the browser listens. The browser writes it to a file."""
-    until = time.monotonic() + START_S
-    while time.monotonic() < until and process.returncode is None:
-        if lines := await asyncio.to_thread(_lines, file):
-            return int(lines[0])
-        await asyncio.sleep(0.05)
-    raise AssertionError("Chromium did not start")
+    await async_wait_until(lambda: _lines(file) or process.returncode is not None, timeout_s=START_S)
+    assert process.returncode is None, "Chromium did not start"
+    return int(_lines(file)[0])
 
 
 def _lines(file: Path) -> list[str]:

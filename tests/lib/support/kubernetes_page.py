@@ -8,14 +8,15 @@ import re
 import shutil
 import subprocess
 import textwrap
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.programs import program
+from simulations.testbeds.waiting import wait_until
 from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -125,16 +126,8 @@ class User(Shell):
 
     def repeat(self, commands: str) -> None:
         """Repeats these commands until they succeed."""
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
-            try:
-                self.run(commands)
-            except AssertionError:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(1)
-            else:
-                return
+        run = partial(self.run, commands)
+        wait_until(run, accept=lambda _: True, ignoring=AssertionError, timeout_s=PATIENCE_S, pause_s=1)
 
     def pods(self) -> dict[str, str]:
         """The address of the pod on each node, when all pods run."""
@@ -145,14 +138,18 @@ class User(Shell):
         columns = (
             "{range .items[*]}{.spec.nodeName} {.status.podIP} {.metadata.deletionTimestamp}{'\\n'}{end}"
         )
-        deadline = time.monotonic() + PATIENCE_S
-        while True:
-            # Some counted pods may be terminating, while their replacements do not exist yet.
+
+        def read_addresses() -> dict[str, str]:
             rows = self.run(f'kubectl get pod -l app=pods -o jsonpath="{columns}"').splitlines()
-            addresses = {row.split()[0]: row.split()[1] for row in rows if len(row.split()) == 2}
-            if len(addresses) == len(self.nodes) or time.monotonic() > deadline:
-                return addresses
-            time.sleep(1)
+            return {row.split()[0]: row.split()[1] for row in rows if len(row.split()) == 2}
+
+        # Some counted pods may be terminating, while their replacements do not exist yet.
+        return wait_until(
+            read_addresses,
+            accept=lambda found: len(found) == len(self.nodes),
+            timeout_s=PATIENCE_S,
+            pause_s=1,
+        )
 
 
 def pods_reach_each_other(user: User, beginning: str) -> None:

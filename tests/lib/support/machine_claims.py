@@ -12,6 +12,7 @@ from typing import Any
 from simulations.testbeds.cluster_api import definitions
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.installation import apply, define, install_controller
+from simulations.testbeds.waiting import async_wait_until
 from support.manager import ManagerRun, managing
 from support.patience import PATIENCE_S
 from weaveipam.controller.machine_claims import controller
@@ -160,14 +161,14 @@ class ClaimCluster:
 
     async def until_listable(self, kind: Kind, *, is_listable: bool) -> None:
         """Waits until the API server lets the controller list a kind, or no longer does."""
-        async with asyncio.timeout(PATIENCE_S):
-            while True:
-                listing = None
-                with suppress(NotFoundError, ForbiddenError):
-                    listing = await self._own.listing(kind)
-                if (listing is not None) == is_listable:
-                    return
-                await asyncio.sleep(0.05)
+
+        async def can_list() -> bool:
+            with suppress(NotFoundError, ForbiddenError):
+                await self._own.listing(kind)
+                return True
+            return False
+
+        await async_wait_until(can_list, accept=lambda found: found == is_listable)
 
     async def delete(self, kind: Kind, *names: str) -> None:
         """Deletes objects, and waits until they are gone."""

@@ -8,8 +8,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +15,6 @@ import pytest
 import yaml
 
 from support.loopback import own_place
-from support.patience import PATIENCE_S
 
 
 class Kubectl:
@@ -93,15 +90,6 @@ class Replica:
         for process in self.running.values():
             process.kill()
             process.wait()
-
-
-def until(holds: Callable[[], Any], more_s: float = 0.0) -> Any:
-    """Waits for a true value, and returns it."""
-    ends = time.monotonic() + PATIENCE_S + more_s
-    while not (value := holds()):
-        assert time.monotonic() < ends
-        time.sleep(0.3)
-    return value
 
 
 def named(definition: dict[str, Any]) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
+from simulations.testbeds.waiting import async_wait_until
 from support.clock import AdvancingClock
 from support.patience import PATIENCE_S
 from weaveipam.client.internal_client import InternalClient
@@ -40,9 +41,7 @@ class ManagerRun:
 
         After this, a test can assert that something has not happened.
         """
-        async with asyncio.timeout(PATIENCE_S):
-            while not (self.is_idle() and await self._is_current() and self.is_idle()):  # noqa: ASYNC110 - polls
-                await asyncio.sleep(0.01)
+        await async_wait_until(self._is_settled, pause_s=0.01, details=lambda: self.reports[-10:])
 
     async def advance(self, seconds: float) -> None:
         """Settles, advances the clock, and settles again."""
@@ -68,6 +67,9 @@ class ManagerRun:
         """Whether all controllers have started, and no key is due or in a call."""
         controllers = self.manager.controllers.values()
         return all(it.started.is_set() and all(queue.is_idle for queue in it.queues) for it in controllers)
+
+    async def _is_settled(self) -> bool:
+        return self.is_idle() and await self._is_current() and self.is_idle()
 
     async def _is_current(self) -> bool:
         informers = {informer for it in self.manager.controllers.values() for informer in it.informers}
@@ -108,10 +110,3 @@ async def managing(
             await asyncio.sleep(0)  # the tasks of the controllers are created
             await asyncio.sleep(0)  # and those that need nothing installed have started
             yield ManagerRun(manager, clock, reports, task)
-
-
-async def until(holds: Callable[[], object]) -> None:
-    """Waits until a condition holds."""
-    async with asyncio.timeout(PATIENCE_S):
-        while not holds():  # noqa: ASYNC110 - conditions of any kind have no event
-            await asyncio.sleep(0.005)

@@ -1,6 +1,8 @@
 """How long tests wait."""
 
-PATIENCE_S = 60.0
+from simulations.testbeds.waiting import TIMEOUT_S
+
+PATIENCE_S = TIMEOUT_S
 """
 The time limit for events that are immediate on an idle machine.
 

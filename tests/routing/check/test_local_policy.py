@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from simulations.testbeds.kubernetes.programs import find, program
+from simulations.testbeds.waiting import wait_until
 from support.management import Kubectl
 from weaveipam.routing.check.local_policy import local_policy_findings
 
@@ -27,7 +27,6 @@ pytestmark = [
     ),
 ]
 
-PATIENCE_S = 60.0
 NODE = """
 apiVersion: v1
 kind: Node
@@ -59,10 +58,9 @@ def findings_with_proxy(kubeconfig: Path, *flags: str) -> list[str]:
         subprocess.Popen([*command, "--conntrack-max-per-core=0"], stderr=file) as proxy,
     ):
         try:
-            deadline = time.monotonic() + PATIENCE_S
-            while 'proxyrules complete" ipfamily="ipv4"' not in log.read_text().lower():
-                assert time.monotonic() < deadline, log.read_text()
-                time.sleep(0.1)
+            wait_until(
+                log.read_text, accept=lambda text: 'proxyrules complete" ipfamily="ipv4"' in text.lower()
+            )
             return [str(report.fields) for report in local_policy_findings([4, 6])]
         finally:
             proxy.kill()

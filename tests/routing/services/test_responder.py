@@ -15,6 +15,7 @@ import pytest
 from simulations.testbeds.hosts.namespaces import ping, veth
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.waiting import wait_until
 from support.holding import V4, V6, Node, ip, local
 from support.management import until
 from support.patience import PATIENCE_S
@@ -224,8 +225,7 @@ def test_the_lease_expires(node: Node, client: str) -> None:
     run(node.namespace, "nft", "flush ruleset")
     assert node.read_profile(100 + LIFETIME_S - 0.2).held
 
-    while within(node.namespace, read_responding):
-        time.sleep(0.05)
+    wait_until(lambda: not within(node.namespace, read_responding), pause_s=0.05)
 
     assert V4 in run(node.namespace, "nft", "list ruleset")
     assert not responders(client, V4) | responders(client, V6)

@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 import tomllib
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -21,6 +20,7 @@ from simulations.simulator.cluster_dask import REQUIREMENT, ClusterError, run_on
 from simulations.simulator.parallel import attempt
 from simulations.simulator.plan import Plan
 from simulations.sources import HOME, PACKAGES, identity
+from simulations.testbeds.waiting import wait_until
 
 DOUBLES = Path(__file__).parents[1]
 START_TIMEOUT_S = 30
@@ -63,10 +63,7 @@ def scheduler(start: Start, directory: Path, *path: Path) -> str:
     file = directory / "scheduler.json"
     said = ("--host", "127.0.0.1", "--port", "0", "--no-dashboard", "--scheduler-file", str(file))
     start("scheduler", *said, path=path)
-    limit = time.monotonic() + START_TIMEOUT_S
-    while not file.exists() or not file.read_text().endswith("}"):
-        assert time.monotonic() < limit, "the scheduler does not start"
-        time.sleep(0.05)
+    wait_until(lambda: file.exists() and file.read_text().endswith("}"), timeout_s=START_TIMEOUT_S)
     address = json.loads(file.read_text())["address"]
     assert isinstance(address, str)
     return address

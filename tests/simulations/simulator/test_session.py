@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
+import operator
 import os
 import re
 import signal
 import subprocess
 import sys
-import time
 from dataclasses import fields
 from pathlib import Path
 from types import ModuleType
@@ -20,6 +20,7 @@ from simulations.simulator.outcome import Outcome
 from simulations.simulator.plan import Plan
 from simulations.simulator.session import CHARTS_MAX, SessionOptions, conclude, run_session, write_json
 from simulations.sources import HOME
+from simulations.testbeds.waiting import wait_until
 
 DOUBLES = Path(__file__).parents[1]
 
@@ -197,10 +198,7 @@ def test_interrupted(tmp_path: Path, seeds: str, begun: int) -> None:
         text=True,
         start_new_session=True,
     ) as process:
-        limit = time.monotonic() + 30
-        while len(list(marks.iterdir())) < begun:
-            assert time.monotonic() < limit, "the runs do not begin"
-            time.sleep(0.02)
+        wait_until(lambda: len(list(marks.iterdir())) >= begun, "the runs begin", pause_s=0.02)
         os.killpg(process.pid, signal.SIGINT)  # as a terminal does
         said, told = process.communicate(timeout=20)
 
@@ -209,6 +207,5 @@ def test_interrupted(tmp_path: Path, seeds: str, begun: int) -> None:
     assert f"interrupted: {seeds.count('1')} of " in told
     assert ("held: 1 run" in said) == ("1" in seeds)
     assert [1] * seeds.count("1") == [outcome["seed"] for outcome in objects(tmp_path / "runs.json")]
-    while left := processes_of(process.pid):  # the forkserver exits after its parent
-        assert time.monotonic() < limit, f"{left} are left"
-        time.sleep(0.02)
+    # The forkserver exits after its parent.
+    wait_until(lambda: processes_of(process.pid), accept=operator.not_, timeout_s=30)

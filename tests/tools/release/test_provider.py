@@ -17,7 +17,8 @@ import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.cluster_api import definitions
-from support.management import Kubectl, Replicas, named, until
+from simulations.testbeds.waiting import wait_until
+from support.management import Kubectl, Replicas, named
 from tools.release import provider
 from tools.release.images import Image
 from tools.release.manifests import DEPLOY
@@ -263,8 +264,8 @@ def test_the_components_serve_a_claim(files: dict[str, str], api_server: ApiServ
     kubectl("create", "-f", "-", typed=EXAMPLE)
     try:
         replicas.start()
-        (address,) = until(lambda: kubectl.items(f"ipaddresses.{GROUP}"))
-        until(lambda: "caBundle" in json.dumps(kubectl.items(WEBHOOKS)))
+        (address,) = wait_until(lambda: kubectl.items(f"ipaddresses.{GROUP}"))
+        wait_until(lambda: "caBundle" in json.dumps(kubectl.items(WEBHOOKS)))
     finally:
         replicas.end()
 

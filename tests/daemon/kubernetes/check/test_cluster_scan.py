@@ -6,12 +6,13 @@ import asyncio
 import base64
 import contextlib
 import json
+import operator
 import re
 import socket
-import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ import yaml
 
 from ring.ring import Peer
 from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, install, slice_of
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
 from weaveipam.client.documents import OUTAGE_S
@@ -79,12 +81,12 @@ class Site:
 
     async def only(self, kind: str, words: str, members: Members = ONE) -> Finding:
         """Waits until there is one finding, with these words. The server's cache of pods can lag."""
-        until = time.monotonic() + PATIENCE_S
-        while True:
-            found = await self.scan_cluster(members)
-            if [kind] == [finding.kind for finding in found] and words in found[0].detail:
-                return found[0]
-            assert time.monotonic() < until, found
+
+        def matches(found: list[Finding]) -> bool:
+            return [kind] == [finding.kind for finding in found] and words in found[0].detail
+
+        found: list[Finding] = await async_wait_until(lambda: self.scan_cluster(members), accept=matches)
+        return found[0]
 
     async def lease(self, renewed: str | None = None, holder: str = "c") -> None:
         """Writes the Lease. By default it was renewed just now."""
@@ -127,9 +129,7 @@ async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
         async with Client(own) as daemon:
             made = Site(admin, daemon)
             await made.lease()
-            async with asyncio.timeout(PATIENCE_S):
-                while await made.scan_cluster():  # noqa: ASYNC110 - the server caches roles
-                    await asyncio.sleep(0.05)
+            await async_wait_until(made.scan_cluster, accept=operator.not_)  # the server caches roles
             yield made
 
 
@@ -185,9 +185,9 @@ async def test_the_pods_say_why_no_controller_leads(
     await set_pod(site.admin, NAME, "a", state)
     old = {"metadata": {"creationTimestamp": LONG_AGO}}
 
-    async with asyncio.timeout(PATIENCE_S):
-        while expected not in str(await controller.explain(site.daemon, old, lease)):  # noqa: ASYNC110 - a cache
-            await asyncio.sleep(0.05)
+    await async_wait_until(
+        lambda: controller.explain(site.daemon, old, lease), accept=lambda state: expected in str(state)
+    )
     new = await site.admin.get(DEPLOYMENTS, NAME, NAMESPACE)
     assert ControllerState() == await controller.explain(site.daemon, new, lease)
 
@@ -360,9 +360,8 @@ async def test_only_a_replaced_pod_on_a_running_node_has_a_grace_period(site: Si
             MemberView(Peer(name, 1), Endpoint(name, 1), MemberState.DEAD, down_s, 0, is_self=False)
         )
 
-    async with asyncio.timeout(PATIENCE_S):
-        while await read_restarting(site.daemon, members, cases) != {"replaced", "between"}:  # noqa: ASYNC110 - a cache
-            await asyncio.sleep(0.05)
+    read = partial(read_restarting, site.daemon, members, cases)
+    await async_wait_until(read, accept=lambda names: names == {"replaced", "between"})
     alive = [replace(member, state=MemberState.ALIVE, seconds_in_state=3600) for member in members]
     assert await read_restarting(site.daemon, alive, ("replaced", "between")) == {"replaced"}
 
@@ -382,9 +381,8 @@ async def test_a_scale_down_has_a_grace_period(site: Site, count: int) -> None:
     taint = {"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}
     await site.admin.create(NODES, {"metadata": {"name": "tainted"}, "spec": {"taints": [taint]}})
 
-    async with asyncio.timeout(PATIENCE_S):
-        while await scale_down.read_departing(site.daemon, members) != {*deleted, "tainted"}:  # noqa: ASYNC110 - a cache
-            await asyncio.sleep(0.05)
+    read = partial(scale_down.read_departing, site.daemon, members)
+    await async_wait_until(read, accept=lambda names: names == {*deleted, "tainted"})
 
 
 async def test_a_rollout_of_the_enforcer_is_no_problem(site: Site) -> None:
@@ -396,11 +394,11 @@ async def test_a_rollout_of_the_enforcer_is_no_problem(site: Site) -> None:
     daemons["metadata"] = yaml.safe_load((preset / "enforced-by.yaml").read_text())["metadata"]
     daemons["status"]["numberReady"] = 1
 
-    for state, count in ((CREATING, 0), (CRASHING, 1)):
-        await set_pod(site.admin, policies.ENFORCER, "a", state)
-        async with asyncio.timeout(PATIENCE_S):
-            while len(await enforcement.policy_findings(site.daemon, daemons)) != count:  # noqa: ASYNC110 - a cache
-                await asyncio.sleep(0.05)
+    read_findings = partial(enforcement.policy_findings, site.daemon, daemons)
+    await set_pod(site.admin, policies.ENFORCER, "a", CREATING)
+    await async_wait_until(read_findings, accept=lambda found: len(found) == 0)
+    await set_pod(site.admin, policies.ENFORCER, "a", CRASHING)
+    await async_wait_until(read_findings, accept=lambda found: len(found) == 1)
 
 
 async def test_an_invalid_token_needs_a_restart(site: Site) -> None:
@@ -513,12 +511,9 @@ async def wait_for_sandbox(site: Site, name: str, *events: tuple[str, str], node
 
 async def stuck_pods(site: Site, *names: str) -> list[sandboxes.StuckPod]:
     """Waits until exactly these pods are stuck, however new they are. The server's cache of pods can lag."""
-    until = time.monotonic() + PATIENCE_S
-    while True:
-        stuck = await sandboxes.read_stuck(site.daemon, await site.daemon_set(), failing_s=0.0)
-        if [f"{NAMESPACE}/{name}-a" for name in names] == [pod.name for pod in stuck]:
-            return stuck
-        assert time.monotonic() < until, stuck
+    wanted = [f"{NAMESPACE}/{name}-a" for name in names]
+    read = partial(sandboxes.read_stuck, site.daemon, await site.daemon_set(), failing_s=0.0)
+    return list(await async_wait_until(read, accept=lambda stuck: wanted == [pod.name for pod in stuck]))
 
 
 async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
@@ -605,9 +600,8 @@ async def test_a_missing_right_is_a_finding(site: Site) -> None:
     await site.admin.patch(
         Kind("roles", "rbac.authorization.k8s.io"), "weaveipam", {"rules": rules}, NAMESPACE
     )
-    async with asyncio.timeout(PATIENCE_S):
-        while (found := await site.scan_cluster())[0].kind != UNCHECKED:  # noqa: ASYNC110 - the server caches roles
-            await asyncio.sleep(0.05)
+    # The server caches roles.
+    found = await async_wait_until(site.scan_cluster, accept=lambda found: found[0].kind == UNCHECKED)
 
     assert [UNCHECKED, "cluster-object-missing"] == [finding.kind for finding in found]
     assert found[0].cure.startswith("Apply the manifests")

@@ -11,7 +11,7 @@ from typing import cast
 import pytest
 
 from ring.ring import Peer
-from support.manager import until
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.node_profile import Link, NodeProfile, encode_profile
@@ -133,11 +133,13 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
     async with Client(Access("")) as client:
         loop = ElectionLoop(client, "a", tmp_path, gossip.ask, is_ready=is_ready.is_set)
         async with in_background(loop.follow()):
-            await until(lambda: gossip.profiles["a"] == encode_profile(profile(1, is_ready=False), 999))
+            await async_wait_until(
+                lambda: gossip.profiles["a"] == encode_profile(profile(1, is_ready=False), 999)
+            )
             is_ready.set()
             await loop.poll(profile(1), None, 0)
             expected = profile(1)._replace(avoids_cordoned=True)
-            await until(lambda: gossip.profiles["a"] == encode_profile(expected, 999))
+            await async_wait_until(lambda: gossip.profiles["a"] == encode_profile(expected, 999))
 
 
 async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:

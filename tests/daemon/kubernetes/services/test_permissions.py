@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from simulations.testbeds.installation import apply, install
+from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.controller.manager import in_background
 from weaveipam.daemon.kubernetes.services.permissions import BINDING, BINDINGS, ServicePermissions
@@ -43,8 +45,8 @@ async def test_the_right_comes_and_goes(any_kubeconfig: Path, *, may_watch: bool
         if not may_watch:
             await admin.patch(Kind("clusterroles", BINDINGS.group), "weaveipam", {"rules": []})
         async with Client(replace(access, certificate=None, key=None, token=token)) as client:
-            while await client.may("watch", BINDINGS, BINDING) != may_watch:  # noqa: ASYNC110 - a cache
-                await asyncio.sleep(0.01)
+            ask = partial(client.may, "watch", BINDINGS, BINDING)  # the server caches roles
+            await async_wait_until(ask, accept=lambda is_allowed: is_allowed == may_watch)
             async with in_background(ServicePermissions(client, answered, failures.append).run()):
                 await expect(is_allowed=False)
                 await apply(admin, RIGHTS)

@@ -9,10 +9,10 @@ changes.
 from __future__ import annotations
 
 import json
+import operator
 import os
 import shlex
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
@@ -27,9 +27,9 @@ from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.pinger import ping_once
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
-from simulations.testbeds.hosts.routed_cluster import RoutedCluster, RoutesProcess
+from simulations.testbeds.hosts.routed_cluster import RoutedCluster, RoutesProcess, log_tails
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
-from support.patience import PATIENCE_S
+from simulations.testbeds.waiting import wait_until
 
 IPV4 = ("10.32.0.0/24",)
 DUAL = (*IPV4, "fd00:32::/112")
@@ -193,16 +193,7 @@ def sysctl(host: str, name: str, value: str) -> Callable[[Nodes], AbstractContex
 
 def eventually(cluster: Nodes, trouble: Callable[[], object]) -> None:
     """Waits until a function returns something false. Otherwise fails with its result and the logs."""
-    until = time.monotonic() + PATIENCE_S
-    while found := trouble():
-        if time.monotonic() > until:
-            logs = [
-                f"{name}:\n{routes.log.read_text()[-1500:]}"
-                for name, routes in cluster.routes.items()
-                if routes.log.exists()
-            ]
-            pytest.fail("\n".join([str(found), *logs]))
-        time.sleep(0.2)
+    wait_until(trouble, accept=operator.not_, pause_s=0.2, details=lambda: log_tails(cluster.routes))
 
 
 def pods_reach_each_other(cluster: RoutedCluster, size_bytes: int = 1400) -> None:

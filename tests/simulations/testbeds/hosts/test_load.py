@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import shutil
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from random import Random
 
 import pytest
@@ -12,6 +11,7 @@ import pytest
 from simulations.testbeds.hosts.host import Host
 from simulations.testbeds.hosts.journal import Journal
 from simulations.testbeds.hosts.load import Clients
+from simulations.testbeds.waiting import wait_until
 
 pytestmark = pytest.mark.nightly
 
@@ -35,14 +35,6 @@ def keys(host: Host) -> list[str]:
     return [allocation["key"] for allocation in host.daemon.ask("GET", "/v1/allocations")]
 
 
-def wait(holds: Callable[[], bool]) -> None:
-    """Waits until a condition holds, at most ten seconds."""
-    deadline = time.monotonic() + 10
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-
-
 def test_a_burst_takes_all_there_is(host: Host, journal: Journal, clients: Clients) -> None:
     """Of 65 requests, 61 get an address and four are refused. All addresses are released afterwards."""
     given = clients.burst(65, ["n1"])
@@ -56,10 +48,10 @@ def test_a_burst_takes_all_there_is(host: Host, journal: Journal, clients: Clien
 def test_pods_come_and_go(host: Host, journal: Journal, clients: Clients) -> None:
     """Under load, pods start and end. Without it, the remaining pods end at their time."""
     clients.load(40.0, 0.1, [])
-    wait(lambda: journal.given_count > 20)
+    wait_until(lambda: journal.given_count > 20)
     clients.load(0.0, 0.0, [])
 
-    wait(lambda: not clients.pods_of(host))
+    wait_until(lambda: not clients.pods_of(host))
     clients.close()
     assert (keys(host), journal.checkers.violations) == ([], [])
 

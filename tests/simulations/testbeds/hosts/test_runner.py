@@ -8,8 +8,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +21,7 @@ from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import processes_in, why_unavailable
 from simulations.testbeds.hosts.runner import play
 from simulations.testbeds.hosts.stage import HostStage, Setting
+from simulations.testbeds.waiting import wait_until
 from support.namespaces import namespaces_of
 from support.patience import PATIENCE_S
 from weaveipam.config.pools import parse_pool
@@ -42,21 +42,13 @@ def left(pid: int) -> list[str]:
     ]
 
 
-def wait(holds: Callable[[], object]) -> None:
-    """Waits until a condition holds."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
 @contextmanager
 def playing() -> Iterator[tuple[subprocess.Popen[bytes], list[int]]]:
     """A process that runs a long scenario, and the IDs of its daemons."""
     code = "from simulations.testbeds.hosts.runner import play; play('idle', nodes=2, minutes=1)"
     with subprocess.Popen([sys.executable, "-c", code], stderr=subprocess.DEVNULL) as process:
         try:
-            wait(lambda: len(processes_in(namespaces_of(process.pid))) == 2)
+            wait_until(lambda: len(processes_in(namespaces_of(process.pid))) == 2)
             yield process, processes_in(namespaces_of(process.pid))
         finally:
             process.kill()
@@ -137,7 +129,7 @@ class TestRoot:
                     stage.run(0.5)
                 refused_before = stage.reported(UNDECRYPTABLE_EVENTS)
                 stage.set_keys(stage.names[:1], new, old)
-                wait(lambda: stage.reported(UNDECRYPTABLE_EVENTS) > refused_before)
+                wait_until(lambda: stage.reported(UNDECRYPTABLE_EVENTS) > refused_before)
             finally:
                 stage.close()
 
@@ -158,4 +150,4 @@ class TestRoot:
 
         assert len(before) == 4  # a switch, two hosts and a directory
         assert left(interrupted.pid) == []
-        wait(lambda: not any(Path("/proc", str(pid)).exists() for pid in [*orphans, *daemons]))
+        wait_until(lambda: not any(Path("/proc", str(pid)).exists() for pid in [*orphans, *daemons]))

@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies
 
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.conflist import MissingPluginError
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.kubernetes.programs import why_unavailable
 from support import skips
+from support.api_servers import empty_api_server, stop_idle_servers
+from support.durations import FileDurations
 from weaveipam.daemon.lazy_imports import long_lived_objects
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
@@ -26,6 +28,14 @@ settings.register_profile("patient", deadline=None, suppress_health_check=[Healt
 settings.load_profile("patient")
 
 Daemon.is_forked = True
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Stops the shared API servers at the end, and writes each file's duration to `$TEST_DURATIONS`."""
+    config.add_cleanup(stop_idle_servers)
+    # The workers of pytest-xdist report to this process, so they must not inherit the variable.
+    if path := os.environ.pop("TEST_DURATIONS", None):
+        config.pluginmanager.register(FileDurations(Path(path)))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -118,16 +128,16 @@ def _steps(work: Callable[[], object]) -> int:
 
 
 @pytest.fixture(scope="module")
-def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """An API server for the tests of one module, so that the order of modules cannot change a result."""
-    with _new_api_server(tmp_path_factory) as server:
+def api_server() -> Iterator[ApiServer]:
+    """An API server that is empty for each module, so that the order of modules cannot change a result."""
+    with empty_api_server() as server:
         yield server
 
 
 @pytest.fixture
-def own_api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """An empty API server for one test. It takes seconds to start."""
-    with _new_api_server(tmp_path_factory) as server:
+def own_api_server() -> Iterator[ApiServer]:
+    """An empty API server for one test."""
+    with empty_api_server() as server:
         yield server
 
 
@@ -135,14 +145,6 @@ def own_api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServ
 def any_kubeconfig(api_server: ApiServer) -> Path:
     """An administrator's kubeconfig for the API server of the module."""
     return api_server.kubeconfig
-
-
-def _new_api_server(folders: pytest.TempPathFactory) -> ApiServer:
-    """An API server to use in `with`. The test is skipped if a program is missing."""
-    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
-    if missing:
-        pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
-    return ApiServer(folders.mktemp("kubernetes"))
 
 
 @pytest.fixture(scope="session")

@@ -6,6 +6,7 @@ The binaries are looked up in `$KUBEBUILDER_ASSETS` and then on `PATH`, as is us
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -18,6 +19,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from simulations.testbeds import etcd
 from simulations.testbeds.ports import free_port
 from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 from weaveipam.kube.access import from_kubeconfig
@@ -28,6 +30,12 @@ PROGRAMS = ("kube-apiserver", "etcd", "openssl")
 START_S = 120.0
 """Seconds to wait for the API server to become ready."""
 
+_STARTUP_PATHS = (
+    "/readyz",
+    *(f"/api/v1/namespaces/{name}" for name in ("default", "kube-node-lease", "kube-public", "kube-system")),
+    "/api/v1/namespaces/default/services/kubernetes",
+)
+"""The paths that exist once the API server is ready, and has created its own objects."""
 _KUBECONFIG = """\
 apiVersion: v1
 kind: Config
@@ -59,6 +67,8 @@ class ApiServer:
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.kubeconfig = folder / "kubeconfig"
         """The path of the cluster administrator's kubeconfig."""
+        self.was_stopped = False
+        """Whether `stop` has ever been called."""
 
     def __enter__(self) -> Self:
         self._sign("ca", "/CN=test")
@@ -69,7 +79,9 @@ class ApiServer:
         self._start_etcd()
         try:
             self.start()
+            self._initial_keys, self._initial_groups = etcd.read_keys(self._etcd_port), self._groups()
         except BaseException:
+            self.stop()
             self._stop_process("etcd")
             raise
         return self
@@ -123,7 +135,13 @@ class ApiServer:
 
     def stop(self) -> None:
         """Stops the API server. etcd keeps running, so the stored objects survive."""
+        self.was_stopped = True
         self._stop_process("kube-apiserver")
+
+    def reset(self) -> None:
+        """Restores the objects of a new server. It writes to etcd, which bypasses finalizers and webhooks."""
+        etcd.restore_keys(self._etcd_port, self._initial_keys)
+        wait_until(self._groups, "no CRD is served", accept=lambda groups: groups == self._initial_groups)
 
     def back_up(self) -> None:
         """Copies the data of etcd for `restore`."""
@@ -164,19 +182,22 @@ class ApiServer:
         )
 
     def _is_ready(self) -> bool:
-        """Returns whether the API server is ready and has created the `default` namespace."""
+        with suppress(OSError):
+            return all(map(self._get, _STARTUP_PATHS))
+        return False
+
+    def _groups(self) -> set[str]:
+        """Returns the names of the API groups that are served."""
+        return {group["name"] for group in json.loads(self._get("/apis"))["groups"]}
+
+    def _get(self, path: str) -> bytes:
         access = from_kubeconfig([self.kubeconfig])
         try:
-            for path in ("/readyz", "/api/v1/namespaces/default"):
-                address = f"{access.server}{path}"
-                with urllib.request.urlopen(address, timeout=5, context=access.tls()):  # noqa: S310 - https
-                    pass  # an error status raises `HTTPError`
+            with urllib.request.urlopen(access.server + path, timeout=30, context=access.tls()) as response:  # noqa: S310 - https
+                return bytes(response.read())
         except urllib.error.HTTPError as error:
             error.close()  # it holds the open response
-            return False
-        except OSError:
-            return False
-        return True
+            raise
 
     def _start_process(self, name: str, *arguments: str) -> None:
         environ = {"GOGC": "400", **os.environ}  # less garbage collection speeds up startup by a fifth

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.installation import ACCOUNT, NAMESPACE
+from support.api_servers import empty_api_server
 from weaveipam.client.documents import is_outage
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, read_snapshot
@@ -32,11 +31,10 @@ TABLE = "87"
 @pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AnnouncingCluster]:
     """Three nodes that do not run yet, and a Service with both families and an endpoint on each node."""
-    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
-    if why := why_unavailable() or (missing and f"not installed: {', '.join(missing)}"):
+    if why := why_unavailable():
         pytest.skip(why)
     with (
-        ApiServer(tmp_path_factory.mktemp("server")) as server,
+        empty_api_server() as server,
         AnnouncingCluster(
             tmp_path_factory.mktemp("nodes"), server.kubeconfig, 3, "test", [f"--export-table={TABLE}"]
         ) as made,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import select
 import socket
@@ -15,11 +14,11 @@ from typing import Any
 import pytest
 from pyroute2.netlink.rtnl import RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
+from support.api_servers import empty_api_server
 from weaveipam.kube.service_status import SERVICES, Announced, Mode
 from weaveipam.routing.iptables import of_host
 
@@ -41,12 +40,11 @@ def cluster(
     tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest, mode: Mode
 ) -> Iterator[AnnouncingCluster]:
     """Three nodes, of which the first has the endpoint and the addresses. The parameter is their preset."""
-    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
-    if why := why_unavailable() or (missing and f"not installed: {', '.join(missing)}"):
+    if why := why_unavailable():
         pytest.skip(why)
     preset = getattr(request, "param", "test")
     with (
-        ApiServer(tmp_path_factory.mktemp("server")) as server,
+        empty_api_server() as server,
         AnnouncingCluster(tmp_path_factory.mktemp("nodes"), server.kubeconfig, 3, preset) as made,
     ):
         made.allow(RIGHTS)

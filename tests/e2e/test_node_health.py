@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Process
 from simulations.testbeds.kubernetes.programs import find, program
+from support.api_servers import empty_api_server
 from support.situations.base import namespace_of, run
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.service_status import Announced
@@ -29,12 +29,11 @@ NAMES = FIRST, SECOND, THIRD = "node-1", "node-2", "node-3"
 
 
 @pytest.fixture
-def kubeconfig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+def kubeconfig() -> Iterator[Path]:
     """The kubeconfig of a new API server."""
-    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
-    if why := why_unavailable() or (missing and f"not installed: {', '.join(missing)}"):
+    if why := why_unavailable():
         pytest.skip(why)
-    with ApiServer(tmp_path_factory.mktemp("server")) as server:
+    with empty_api_server() as server:
         yield server.kubeconfig
 
 

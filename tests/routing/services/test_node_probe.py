@@ -17,8 +17,8 @@ import pytest
 from simulations.testbeds.hosts.namespaces import ping, veth
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.waiting import wait_until
 from support.holding import ip
-from support.management import until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.services.node_probe import Channel, NodeProbes, Target
@@ -152,4 +152,4 @@ def test_probes_follow_a_recreated_interface(segments: Segments, host: str, *, i
                 return address in dict(prober.responses())
             return False
 
-        until(responds)
+        wait_until(responds)

@@ -17,7 +17,6 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from simulations.testbeds.waiting import wait_until
 from support.holding import V4, V6, Node, ip, local
-from support.management import until
 from support.patience import PATIENCE_S
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.cleanup import undo_kernel
@@ -131,7 +130,7 @@ def test_a_new_mac_address_is_announced(node: Node, client: str, choice: Choice)
     ip(node.namespace, f"link set eth0 address {hardware}")
     node.read_profile()
 
-    until(lambda: ip(client, f"neighbour show {choice.address}")[0]["lladdr"] == hardware)
+    wait_until(lambda: ip(client, f"neighbour show {choice.address}")[0]["lladdr"] == hardware)
 
 
 def test_duplicate_address_detection_fails(node: Node, client: str) -> None:

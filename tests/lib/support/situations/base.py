@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import operator
-import os
 import shlex
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -19,9 +18,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
-import pytest
-
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing_cluster import AnnouncingCluster
 from simulations.testbeds.hosts.pinger import ping_once
@@ -30,6 +26,7 @@ from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.routed_cluster import RoutedCluster, RoutesProcess, log_tails
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from simulations.testbeds.waiting import wait_until
+from support.api_servers import empty_api_server
 
 IPV4 = ("10.32.0.0/24",)
 DUAL = (*IPV4, "fd00:32::/112")
@@ -124,12 +121,9 @@ def announcing_site(
 
     @contextmanager
     def build(directory: Path, _: Path) -> Iterator[AnnouncingCluster]:
-        if missing := [name for name in PROGRAMS if name not in find_programs(os.environ)]:
-            pytest.skip(f"not installed: {', '.join(missing)}")
-        for name in ("server", "nodes"):
-            (directory / name).mkdir()
+        (directory / "nodes").mkdir()
         with (
-            ApiServer(directory / "server") as server,
+            empty_api_server() as server,
             AnnouncingCluster(directory / "nodes", server.kubeconfig, count, "test", arguments) as cluster,
         ):
             cluster.allow(_RIGHTS)

@@ -1,4 +1,4 @@
-"""The plugin's choices. `tests/e2e/kubernetes/test_page.py` runs it on real kubelets."""
+"""The plugin's choices. `tests/e2e/kubernetes/test_installed_cluster.py` runs it on real kubelets."""
 
 from __future__ import annotations
 

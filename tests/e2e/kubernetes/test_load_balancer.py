@@ -2,33 +2,39 @@
 
 from __future__ import annotations
 
-import http.client
 import json
-import os
 import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from ipaddress import ip_address
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from simulations.testbeds.kubernetes import install, observe, workload
+from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
-from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
-from simulations.testbeds.kubernetes.layout import Variant
-from simulations.testbeds.kubernetes.node import Node
+from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node_namespaces import in_network
-from simulations.testbeds.waiting import TIMEOUT_S, wait_until
+from simulations.testbeds.waiting import wait_until
+from support.load_balancer import (
+    ADDRESSES,
+    DEPLOY,
+    POOL,
+    SLOW_S,
+    change,
+    check_failover,
+    dual_stack_cluster,
+    fetch,
+    holders,
+    kubectl,
+    only_holder,
+    reach_all,
+    serve,
+)
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.routing.services.responder import read_responding
 
-DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
-ADDRESSES = ("192.0.2.200", "2001:db8::200")
 GROUP = {
     "apiVersion": "purelb.io/v2",
     "kind": "ServiceGroup",
@@ -40,18 +46,10 @@ GROUP = {
         }
     },
 }
-POOL = {
-    "apiVersion": "weaveipam.io/v1",
-    "kind": "WeavePool",
-    "metadata": {"name": "lan"},
-    "spec": {"ranges": [*ADDRESSES], "services": "layer2"},
-}
 KUBELET_PORT = 10250
 LONG_S = 300.0
 """Longer than a new announcer forwards open connections to the previous one."""
 ECHO_PORT = 7007
-SLOW_S = 120.0
-"""Extra seconds for pods to start on a busy machine."""
 
 pytestmark = [
     pytest.mark.cluster,
@@ -64,86 +62,13 @@ pytestmark = [
 @pytest.fixture(params=["iptables", "nftables"])
 def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """Three nodes with weaveipam as their pod network."""
-    remove_leftovers()
-    made = Cluster(f"balancer-{os.getpid()}")
-    try:
-        made.start(3, print, with_image=True, variant=Variant(request.param, is_dual_stack=True))
-        install.install(made, DEPLOY / "kubernetes")
+    with dual_stack_cluster(request.param) as made:
         yield made
-    finally:
-        made.stop()
-
-
-def kubectl(cluster: Cluster, *words: str) -> str:
-    """The output of a command, which must succeed."""
-    done = cluster.control.kubectl(words)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
-def change(cluster: Cluster, subject: str, **spec: Any) -> None:
-    """Changes the spec of `KIND/NAME`."""
-    kubectl(cluster, "patch", subject, "--type=merge", "--patch", json.dumps({"spec": spec}))
 
 
 def service(cluster: Cluster) -> Any:
     """The Service of the pods."""
     return json.loads(kubectl(cluster, "get", "service", workload.NAME, "--output=json"))
-
-
-def fetch(namespace: Path, address: str) -> str:
-    """The name of the pod that answers a client in a network namespace; empty if none does."""
-
-    def get() -> str:
-        connection = http.client.HTTPConnection(address, workload.SERVICE_PORT, timeout=0.5)
-        with suppress(OSError, http.client.HTTPException), closing(connection):
-            connection.request("GET", "/")
-            return connection.getresponse().read().decode().strip()
-        return ""
-
-    return in_network(namespace, get)
-
-
-def reach_all(namespace: Path, address: str, pods: set[str]) -> None:
-    """Waits until each of these pods has answered at an address."""
-    seen: set[str] = set()
-
-    def has_all() -> bool:
-        seen.update(fetch(namespace, address) for _ in range(4))
-        return seen >= pods
-
-    wait_until(has_all, timeout_s=TIMEOUT_S + SLOW_S)
-
-
-def holders(cluster: Cluster, nodes: list[Node], address: str) -> list[Node]:
-    """The nodes that have an address, or respond for it."""
-    return [
-        node
-        for node in nodes
-        if ip_address(address) in in_network(cluster.network.node(node.number), read_responding)
-        or node.run(["ip", "address", "show", "to", address]).stdout
-    ]
-
-
-def serve(cluster: Cluster, source: dict[str, Any]) -> dict[str, str]:
-    """Adds IPv6 to the pods' pool, and starts two pods behind a Service. Returns the node of each pod."""
-    kubectl(cluster, "apply", "-f", str(DEPLOY / "services" / "definitions.yaml"))
-    kubectl(cluster, "apply", "-k", str(DEPLOY / "services"))
-    wait_until(
-        lambda: cluster.control.kubectl(["get", "weavepool/pods"]).returncode == 0,
-        timeout_s=TIMEOUT_S + SLOW_S,
-    )
-    change(cluster, "weavepool/pods", ranges=["10.32.0.0/13", "fd00:32::/64"])
-    wait_until(
-        lambda: all("fd00:32::" in str(observe.ask(node, "/v1/ring")) for node in cluster.nodes),
-        timeout_s=TIMEOUT_S + SLOW_S,
-    )
-    kubectl(cluster, "wait", "--for=condition=Established", "crd/servicegroups.purelb.io")
-    workload.apply(cluster, [source])
-    workload.start(cluster, 2)
-    kubectl(cluster, "rollout", "status", f"deployment/{workload.NAME}", "--timeout=3m")
-    change(cluster, f"service/{workload.NAME}", type="LoadBalancer", ipFamilyPolicy="RequireDualStack")
-    return {pod.name.partition("/")[2]: pod.node for pod in observe.pods(cluster) if workload.has(pod.name)}
 
 
 def check_reach(cluster: Cluster, pods: set[str]) -> None:
@@ -214,7 +139,7 @@ def check_open_connections(cluster: Cluster) -> None:
 
     with open_requests(cluster):
         kubectl(cluster, "delete", "pods", *its_pod)
-        wait_until(is_replaced, timeout_s=TIMEOUT_S + SLOW_S)
+        wait_until(is_replaced, timeout_s=SLOW_S)
     with open_requests(cluster):
         kubectl(cluster, "label", "node", name, f"{EXCLUDED}=")
         wait_until(lambda: len(found := names()) == 1 and name not in found)
@@ -243,16 +168,10 @@ def test_a_client_outside_reaches_the_pods(cluster: Cluster, source: dict[str, A
     for address in ADDRESSES:
         wait_until(partial(is_local, address))
 
-    (lost,) = wait_until(
-        lambda: holders(cluster, cluster.nodes, ADDRESSES[0]), accept=lambda found: len(found) == 1
-    )
-    others = [node for node in cluster.nodes if node.number != lost.number]
+    lost = only_holder(cluster)
     cluster.control.stop_api_server()
     lost.halt()
-
-    for address in ADDRESSES:
-        reach_all(outside, address, {pod for pod, node in pods.items() if node != lost.name})
-    wait_until(lambda: all(len(holders(cluster, others, address)) == 1 for address in ADDRESSES))
+    check_failover(cluster, pods, lost)
 
 
 def serve_echo(cluster: Cluster, addresses: list[str]) -> None:
@@ -307,7 +226,7 @@ def test_connections_survive_a_scale_up_and_a_new_node(cluster: Cluster) -> None
 
     with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
         connections = [
-            stack.enter_context(wait_until(partial(connect, address), timeout_s=TIMEOUT_S + SLOW_S))
+            stack.enter_context(wait_until(partial(connect, address), timeout_s=SLOW_S))
             for address in addresses
         ]
         before, grown_at = announcers(), pool.submit(grow)

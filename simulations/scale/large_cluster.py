@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import socket
 import subprocess
 import tomllib
@@ -33,10 +32,10 @@ from simulations.scale import cluster_objects
 from simulations.scale.fleet import KEYRING, PRESET
 from simulations.scale.mock_members import MockMembers
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing_cluster import PodPlan
 from simulations.testbeds.hosts.namespaces import Lab, hardware_address
 from simulations.testbeds.hosts.place import within
-from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, DaemonError, HttpError
+from simulations.testbeds.hosts.pod_daemon import PodDaemon, PodPlan, write_account
+from simulations.testbeds.hosts.processes import WEAVEIPAM, DaemonError, HttpError
 from simulations.testbeds.hosts.routed_cluster import RoutesProcess
 from simulations.testbeds.installation import (
     MANIFESTS,
@@ -116,7 +115,7 @@ class LargeCluster:
         """The credentials of the daemons' service account."""
         self._audited = 0
         """The number of entries in the audit log that `take_writes` has counted."""
-        self.daemons = {name: Daemon(self._plan(name)) for name in (LEADER, WORKER)}
+        self.daemons = {name: PodDaemon(self._plan(name)) for name in (LEADER, WORKER)}
         self.routes = {
             name: RoutesProcess(daemon, [f"--config={self._config}"]) for name, daemon in self.daemons.items()
         }
@@ -148,13 +147,11 @@ class LargeCluster:
 
     async def _install(self, kubeconfig: Path) -> None:
         """Creates the objects of an installation whose cluster has already formed."""
-        client, account = self.client, self._directory / "account"
-        account.mkdir()
+        client = self.client
         # A daemon uses the listed peers only to join, so a few of them suffice.
-        (account / "token").write_text(await install(client, dict([*self.hosts.items()][:100])))
+        token = await install(client, dict([*self.hosts.items()][:100]))
+        write_account(self._directory / "account", token, kubeconfig)
         await schedule(client, len(self.hosts) + len(self.daemons))
-        (account / "namespace").write_text(NAMESPACE)
-        shutil.copy(kubeconfig.with_name("ca.crt"), account)
         text = await install_controller(client, MANIFESTS, await asyncio.to_thread(kubeconfig.read_text))
         (self._directory / "controller.conf").write_text(text)
         await apply(client, MANIFESTS / "config.yaml", *(MANIFESTS.parent / "services").glob("*-rights.yaml"))

@@ -1,191 +1,83 @@
-"""
-Real daemons form a cluster through a real API server.
-
-They run in a separate network and mount namespace, because an API server lists no loopback addresses and a
-pod's service account has a fixed path. This file is also the program that runs there.
-"""
+"""Real daemons form a cluster through a real API server."""
 
 from __future__ import annotations
 
-import asyncio
 import base64
-import contextlib
+import itertools
 import json
-import os
 import shutil
-import subprocess
-import sys
-import time
-from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cni.install import program_path
-from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
-from simulations.testbeds.hosts import forks
-from simulations.testbeds.installation import NAMESPACE, install, install_controller
-from weaveipam.client.sync_transport import Transport
+from simulations.testbeds.hosts.pod_cluster import PodCluster
+from simulations.testbeds.hosts.pod_daemon import PodDaemon
+from simulations.testbeds.hosts.processes import HttpError
+from simulations.testbeds.installation import NAMESPACE
+from simulations.testbeds.waiting import wait_until
+from support.kubelet import Kubelet
+from support.patience import PATIENCE_S
 from weaveipam.controller.nodes.bindings import NAME as BINDINGS
 from weaveipam.core.protocol.keyring import parse_keyring
 from weaveipam.daemon.kubernetes.node_watch import UID_NAME
-from weaveipam.kube.access import ACCOUNT, from_kubeconfig
-from weaveipam.kube.client import CONFIG_MAPS, PODS, Client, NotFoundError
-from weaveipam.kube.client import NODES as OF_NODES
+from weaveipam.kube.client import CONFIG_MAPS, LEASES, NODES
 from weaveipam.kube.discovery import OBJECT, REGISTERED
 from weaveipam.kube.keys import SECRET, SECRETS
-
-NODES = {f"node-{number}": f"192.0.2.{number}" for number in (1, 2, 3)}
-READY_S = 60.0
-MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 
 
 @pytest.mark.slow
 @pytest.mark.root
-def test_a_cluster_begins_through_the_api_server(tmp_path: Path) -> None:
+def test_a_cluster_begins_through_the_api_server(any_kubeconfig: Path, tmp_path: Path) -> None:
     """
     A cluster forms through the API server without any seed.
 
     It survives the loss of its founder's disk, of its Kubernetes object, and of the API server.
     """
-    missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
-    if missing or os.geteuid() != 0:
-        pytest.skip(f"needs root and, in $KUBEBUILDER_ASSETS or on PATH: {', '.join(missing or PROGRAMS)}")
-    apart = ("unshare", "--net", "--mount", "--propagation", "private")
+    with Stage(tmp_path, any_kubeconfig, 3) as stage:
+        cluster = hibernate(stage, form(stage))
+        kubelet = Kubelet(stage, "node-2")
+        choose_addresses(stage, kubelet)
+        late = kubelet.create("late", annotations={"weaveipam.io/pools": "named"})
+        record = stage.read(OBJECT)
+        assert cluster == record["cluster"]
+        assert record["founder"].startswith("node-1#")
 
-    done = subprocess.run([*apart, sys.executable, __file__, str(tmp_path)], check=False)
+        wait_event(kubelet.daemon, "decided")  # until there are more electors than the founder
+        leave(stage, cluster)
+        replace_founder(stage, cluster)
+        key = rotate_key(stage)
 
-    assert 0 == done.returncode, "see what the program said above"
+        stage.has_api_server = False
+        assert kubelet.call("ADD", "late", late).startswith("10.41.0."), "the daemon has seen this pod before"
+        for daemon in stage.daemons.values():
+            restart(daemon)
+        assert cluster == stage.wait_one_cluster(), "no member needs the API server"
+        assert stage.accepted_keys() == {key}
+        assert kubelet.call("ADD", "unknown", "5").startswith("10.42."), "the node's label is stored"
+        wait_event(kubelet.daemon, "pod-unknown")
 
 
-class Stage:
-    """Daemons that run as the pods of a DaemonSet do."""
+class Stage(PodCluster):
+    """Daemons that know each other only through the API server."""
 
-    def __init__(self, folder: Path, server: ApiServer) -> None:
-        self._folder = folder
-        self._access = from_kubeconfig([server.kubeconfig])
-        self._running: dict[str, forks.Forked] = {}
-        port = self._access.server.rpartition(":")[2]
-        self._of_pod = {**os.environ, "KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
+    def read(self, name: str) -> dict[str, str]:
+        """Returns the data of a ConfigMap."""
+        return self.administer(lambda client: client.get(CONFIG_MAPS, name, NAMESPACE)).get("data") or {}
 
-    def administer(self, act: Callable[[Client], Awaitable[Any]]) -> Any:
-        """The result of an administrator's request."""
-
-        async def run() -> Any:
-            async with Client(self._access) as client:
-                return await act(client)
-
-        return asyncio.run(run())
-
-    def make_account(self, token: str, authority: Path) -> None:
-        """Write the service account to the path that the kubelet uses."""
-        subprocess.run(["mount", "-t", "tmpfs", "none", "/run"], check=True)  # /var/run is a link to it
-        ACCOUNT.mkdir(parents=True)
-        (ACCOUNT / "token").write_text(token)
-        (ACCOUNT / "namespace").write_text(NAMESPACE)
-        shutil.copy(authority, ACCOUNT)
-
-    def start(self, name: str) -> None:
-        """Start a daemon."""
-        place = self._folder / name
-        place.mkdir(exist_ok=True)
-        command = ["agent", "--kubernetes", f"--name={name}", f"--bind={NODES[name]}:6783"]
-        command += [f"--data-dir={place}/data", f"--socket={place}/api.sock", "--pool=pods=10.32.0.0/16"]
-        command += ["--preset=test", "--log-format=json"]
-        self._running[name] = forks.start(command, place / "log", self._of_pod)
-
-    def kill(self, name: str) -> None:
-        """Kill a process, as `kill -9` does."""
-        process = self._running.pop(name)
-        process.kill()
-        process.wait()
-
-    def restart(self, name: str) -> None:
-        """Kill a daemon and start it again."""
-        self.kill(name)
-        self.start(name)
-
-    def wait_file(self, name: str, file: str) -> None:
-        """Wait until a file exists in a daemon's data directory."""
-        until = time.monotonic() + READY_S
-        while not (self._folder / name / "data" / file).exists():
-            assert time.monotonic() < until, f"{name} has no {file}"
-            time.sleep(0.2)
-
-    def close(self) -> None:
-        """Stop all daemons."""
-        for name in list(self._running):
-            self.kill(name)
-
-    def wait_one_cluster(self) -> str:
-        """Wait until all daemons are ready in one cluster, and return its ID."""
-        until = time.monotonic() + READY_S
-        while True:
-            found = {name: self.status(name) for name in NODES}
-            if all(status.get("ready") for status in found.values()):
-                (cluster,) = {str(status["cluster_id"]) for status in found.values()}
-                return cluster
-            assert time.monotonic() < until, json.dumps(found, indent=1)
-            time.sleep(0.2)
-
-    def wait_event(self, name: str, event: str) -> None:
-        """Wait until a daemon has logged an event."""
-        until = time.monotonic() + READY_S
-        while f'"event": "{event}"' not in (self._folder / name / "log").read_text():
-            assert time.monotonic() < until, f"{name} never logs {event}"
-            time.sleep(0.2)
-
-    def wait_electors(self, name: str) -> None:
-        """Wait until a daemon sees all running daemons as electors, with their current incarnations."""
-        client, until = Transport(str(self._folder / name / "api.sock")), time.monotonic() + READY_S
-        running = {self.status(each)["incarnation"] for each in NODES}
-        while True:
-            electors = client.ask("GET", "/v1/decisions")["electors"]
-            if {elector["incarnation"] for elector in electors} == running:
-                return
-            assert time.monotonic() < until, electors
-            time.sleep(0.2)
-
-    def status(self, name: str) -> dict[str, Any]:
-        """The output of `weaveipam status`, or "" if the daemon does not respond."""
-        told = forks.run("--socket", self._folder / name / "api.sock", "status", "-o", "json").stdout
-        return json.loads(told) if told else {}
-
-    def control(self, name: str, kubeconfig: Path) -> None:
-        """Start the controller beside a daemon."""
-        command = ["controller", "--log-format=json", "--grace=2s"]
-        command += [f"--socket={self._folder / name}/api.sock", f"--namespace={NAMESPACE}"]
-        environ = {**os.environ, "KUBECONFIG": str(kubeconfig)}
-        self._running["controller"] = forks.start(command, self._folder / "controller.log", environ)
-
-    def wait_bound(self, cluster: str) -> None:
-        """Wait until the controller knows the Node of each daemon in a cluster."""
-        until = time.monotonic() + READY_S
-        while True:
-            found = self.administer(lambda client: client.get(CONFIG_MAPS, BINDINGS, NAMESPACE))
-            data = found.get("data") or {}
-            names = {line.partition("#")[0] for line in data.get("bindings", "").splitlines()}
-            if names == set(NODES) and data["cluster"] == cluster:
-                return
-            assert time.monotonic() < until, found
-            time.sleep(0.2)
-
-    def wait_registered(self, name: str) -> None:
-        """Wait until a new daemon has recorded its Node, while no controller is running."""
-        uid = self.administer(lambda client: client.get(OF_NODES, name))["metadata"]["uid"]
-        identity, until = f"{name}#{self.status(name)['incarnation']}", time.monotonic() + READY_S
-        while True:
-            data = self.administer(lambda client: client.get(CONFIG_MAPS, BINDINGS, NAMESPACE))["data"]
-            if identity == data.get(REGISTERED + uid):
-                return
-            assert time.monotonic() < until, data
-            time.sleep(0.2)
+    def recreate_node(self, name: str) -> None:
+        """Replaces a Node with one that has a new UID."""
+        self.administer(lambda client: client.delete(NODES, name))
+        self.administer(lambda client: client.create(NODES, {"metadata": {"name": name}}))
 
     def run(self, name: str, *command: str) -> None:
-        """Run a weaveipam command for a daemon. It must succeed."""
-        ran = forks.run("--socket", self._folder / name / "api.sock", *command, environ=self._of_pod)
+        """Runs a weaveipam command in a daemon's pod. It must succeed."""
+        ran = self.daemons[name].run(*command)
         assert 0 == ran.returncode, ran.stderr
+
+    def statuses(self) -> list[dict[str, Any]]:
+        """Returns the status of each daemon."""
+        return [daemon.ask("GET", "/v1/status") for daemon in self.daemons.values()]
 
     def shared_key(self) -> str:
         """The id of the only key in the Secret."""
@@ -194,108 +86,85 @@ class Stage:
         assert key.secret
         return key.id
 
-    def sealing(self) -> set[str]:
+    def accepted_keys(self) -> set[str]:
         """The ids of all keys that any daemon accepts."""
-        clients = (Transport(str(self._folder / name / "api.sock")) for name in NODES)
-        return {key["id"] for client in clients for key in client.ask("GET", "/v1/keyring")}
+        return {key["id"] for daemon in self.daemons.values() for key in daemon.ask("GET", "/v1/keyring")}
 
-    def wait_outside(self, name: str) -> None:
-        """Wait until a daemon reports that it has left, and how it can join again."""
-        until = time.monotonic() + READY_S
-        while "weaveipam join" not in self.status(name).get("why_not_ready", ""):
-            assert time.monotonic() < until, self.status(name)
-            time.sleep(0.2)
-
-    def create_pod(self, name: str, **about: Mapping[str, str]) -> str:
-        """Create a pod on node-2 with labels or annotations, and return its UID."""
-        spec = {"nodeName": "node-2", "containers": [{"name": "main", "image": "none"}]}
-        pod = {"metadata": {"name": name, **about}, "spec": spec}
-        made = self.administer(lambda client: client.create(PODS, pod, "default"))
-        return str(made["metadata"]["uid"])
-
-    def add(self, name: str, uid: str) -> str:
-        """Call the CNI plugin on node-2 for a pod, as its runtime does. Returns the address, or the error."""
-        pod = f"K8S_POD_NAMESPACE=default;K8S_POD_NAME={name};K8S_POD_UID={uid}"
-        environ = {"CNI_COMMAND": "ADD", "CNI_CONTAINERID": uid, "CNI_IFNAME": "eth0", "CNI_PATH": "/"}
-        environ |= {"CNI_NETNS": "/run/netns/x", "CNI_ARGS": f"IgnoreUnknown=1;{pod}"}
-        environ["WEAVEIPAM_CNI_SOCKET"] = str(self._folder / "node-2" / "cni.sock")
-        network = {"cniVersion": "1.0.0", "name": "net", "type": "macvlan", "ipam": {"type": "weaveipam"}}
-        said = subprocess.run(
-            [program_path()],
-            input=json.dumps(network).encode(),
-            env=environ,
-            capture_output=True,
-            check=False,
+    def wait_one_cluster(self) -> str:
+        """Waits until all daemons are ready in one cluster, and returns its ID."""
+        statuses = wait_until(
+            self.statuses,
+            "all daemons are ready",
+            accept=lambda found: all(status["ready"] for status in found),
+            ignoring=(OSError, HttpError),
         )
-        answer = json.loads(said.stdout)
-        return str(answer["ips"][0]["address"] if "ips" in answer else answer["msg"])
+        (cluster,) = {str(status["cluster_id"]) for status in statuses}
+        return cluster
 
-    def create_node(self, name: str) -> None:
-        """Create the object of a node, and replace an existing one."""
+    def wait_bound(self, cluster: str) -> None:
+        """Waits until the controller knows the Node of each daemon in a cluster."""
 
-        async def create(client: Client) -> None:
-            with contextlib.suppress(NotFoundError):
-                await client.delete(OF_NODES, name)
-            await client.create(OF_NODES, {"metadata": {"name": name}})
+        def is_complete(data: dict[str, str]) -> bool:
+            names = {line.partition("#")[0] for line in data.get("bindings", "").splitlines()}
+            return names == set(self.daemons) and data["cluster"] == cluster
 
-        self.administer(create)
+        wait_until(lambda: self.read(BINDINGS), accept=is_complete, details=self.controller_log.read_text)
 
 
-def play(stage: Stage, server: ApiServer, folder: Path) -> None:
-    """Run the steps of the test."""
-    for name in NODES:
-        stage.create_node(name)
-        stage.start(name)
-    cluster = stage.wait_one_cluster()
-    assert stage.sealing() == {stage.shared_key()}
-    assert not any("unsealed" in (folder / name / "log").read_text() for name in NODES)
-    if MANIFESTS.exists():
-        cluster = hibernate(stage, server, folder, cluster)
-    known = choose_addresses(stage)
-    read = stage.administer(lambda client: client.get(CONFIG_MAPS, OBJECT, NAMESPACE))
-    assert cluster == read["data"]["cluster"]
-    assert read["data"]["founder"].startswith("node-1#")
+def restart(daemon: PodDaemon) -> None:
+    """Kills a daemon and starts it again."""
+    daemon.kill()
+    daemon.start()
 
-    stage.wait_event("node-2", "decided")  # until there are more electors than the founder
-    leave(stage, cluster)
 
-    stage.wait_electors("node-2")  # otherwise the loss of one disk may remove their majority
-    stage.kill("node-1")
-    shutil.rmtree(folder / "node-1")
-    shutil.copytree(folder / "node-2" / "data", folder / "node-1" / "data")  # its host is replaced by a clone
-    stage.administer(lambda client: client.patch(CONFIG_MAPS, OBJECT, {"data": None}, NAMESPACE))
-    before = stage.shared_key()
-    # `helm upgrade --force` empties both objects.
-    stage.administer(lambda client: client.patch(SECRETS, SECRET, {"data": None}, NAMESPACE))
-    stage.start("node-1")
-    assert cluster == stage.wait_one_cluster(), "a founder without its disk joins the others"
-    assert (folder / "node-1" / "data" / "set-aside-1" / "kubernetes-keys").exists()
-    if MANIFESTS.exists():
-        stage.wait_registered("node-1")
-    read = stage.administer(lambda client: client.get(CONFIG_MAPS, OBJECT, NAMESPACE))
-    assert {"cluster": cluster} == read["data"], "a member has filled in what was lost"
-    assert {before} == {stage.shared_key()} == stage.sealing()
+def wait_event(daemon: PodDaemon, event: str) -> None:
+    """Waits until a daemon has logged an event."""
+    daemon.wait(lambda: f'"event": "{event}"' in daemon.log.read_text(), f"logging {event}")
 
-    stage.run("node-2", "keyring", "rotate", f"--timeout={READY_S}")
-    key = stage.shared_key()
-    assert key != before
-    assert stage.sealing() == {key}
 
-    server.stop()
-    answer = stage.add("late", known)
-    assert answer.startswith("10.41.0."), f"the daemon has seen this pod before: {answer}"
-    for name in NODES:
-        stage.restart(name)
-    assert cluster == stage.wait_one_cluster(), "no member needs the API server"
-    assert stage.sealing() == {key}
-    assert stage.add("unknown", "5").startswith("10.42."), (
-        "nor does a pod, and the label of the node is stored"
+def wait_outside(daemon: PodDaemon) -> None:
+    """Waits until a daemon reports that it has left, and how it can join again."""
+    wait_until(
+        lambda: json.loads(daemon.run("status", "-o", "json").stdout or "{}"),
+        accept=lambda status: "weaveipam join" in status.get("why_not_ready", ""),
     )
-    stage.wait_event("node-2", "pod-unknown")
 
 
-def choose_addresses(stage: Stage) -> str:
-    """Labels and annotations choose the addresses of pods. Returns the UID of another pod with an address."""
+def form(stage: Stage) -> str:
+    """Starts the daemons, which encrypt their gossip from the start. Returns the cluster's ID."""
+    for daemon in stage.daemons.values():
+        daemon.start()
+    cluster = stage.wait_one_cluster()
+    assert stage.accepted_keys() == {stage.shared_key()}
+    assert not any("unsealed" in daemon.log.read_text() for daemon in stage.daemons.values())
+    return cluster
+
+
+def hibernate(stage: Stage, before: str) -> str:
+    """Replaces all nodes together. They form a new cluster without help, and the controller notices it."""
+    stage.install_controller()
+    controller = stage.start_controller("node-1", "--grace=2s")
+    stage.wait_bound(before)
+    controller.kill()
+    controller.wait()
+    for daemon in stage.daemons.values():
+        daemon.kill()
+    short = {"spec": {"leaseDurationSeconds": 1}}  # the next controller must wait for the Lease to expire
+    stage.administer(lambda client: client.patch(LEASES, "weaveipam-controller", short, NAMESPACE))
+    for daemon in stage.daemons.values():
+        shutil.rmtree(daemon.plan.directory)
+        stage.recreate_node(daemon.name)
+        daemon.start()
+    controller = stage.start_controller("node-2", "--grace=2s")
+    cluster = stage.wait_one_cluster()
+    assert cluster != before
+    stage.wait_bound(cluster)
+    controller.kill()
+    return cluster
+
+
+def choose_addresses(stage: Stage, kubelet: Kubelet) -> None:
+    """Labels and annotations choose the addresses of pods."""
     stage.run("node-1", "pool", "create", "data", "--range=10.40.0.0/24", "--pod-selector=app=db")
     stage.run("node-1", "pool", "create", "zone-b", "--range=10.42.0.0/24", "--node-selector=zone=b")
     stage.run("node-1", "pool", "create", "named", "--range=10.41.0.0/24", "--manual")
@@ -311,72 +180,69 @@ def choose_addresses(stage: Stage) -> str:
         ),
     }
     for name, (about, expected) in pods.items():
-        answer = stage.add(name, stage.create_pod(name, **about))
+        answer = kubelet.call("ADD", name, kubelet.create(name, **about))
         assert answer.startswith(expected), f"{name}: {answer}"
     change = {"metadata": {"labels": {"zone": "b"}}}
-    stage.administer(lambda client: client.patch(OF_NODES, "node-2", change))
-    until, number = time.monotonic() + READY_S, 1
-    while not (answer := stage.add(f"zoned-{number}", stage.create_pod(f"zoned-{number}"))).startswith(
-        "10.42."
-    ):
-        assert time.monotonic() < until, f"the daemon does not know the label of its node: {answer}"
-        number += 1
-    return stage.create_pod("late", annotations={"weaveipam.io/pools": "named"})
-
-
-def hibernate(stage: Stage, server: ApiServer, folder: Path, before: str) -> str:
-    """Replace all nodes together. They form a new cluster without help, and the controller notices it."""
-    said = MANIFESTS, server.kubeconfig.read_text()
-    kubeconfig = folder / "controller.kubeconfig"
-    kubeconfig.write_text(stage.administer(lambda client: install_controller(client, *said)))
-    stage.control("node-1", kubeconfig)
-    stage.wait_bound(before)
-    stage.close()
-    for name in NODES:
-        shutil.rmtree(folder / name)
-        stage.create_node(name)
-        stage.start(name)
-    stage.control("node-2", kubeconfig)
-    cluster = stage.wait_one_cluster()
-    assert cluster != before
-    stage.wait_bound(cluster)
-    stage.kill("controller")
-    return cluster
+    stage.administer(lambda client: client.patch(NODES, "node-2", change))
+    names = (f"zoned-{number}" for number in itertools.count())
+    addresses = (kubelet.call("ADD", name, kubelet.create(name)) for name in names)
+    wait_until(lambda: next(addresses), accept=lambda address: address.startswith("10.42."))
 
 
 def leave(stage: Stage, cluster: str) -> None:
     """A daemon that has left stays out until `weaveipam join`, or until its Node is created again."""
-    stage.create_node("node-3")
-    stage.restart("node-3")
+    daemon = stage.daemons["node-3"]
+    stage.recreate_node("node-3")
+    restart(daemon)
     assert cluster == stage.wait_one_cluster()
-    stage.wait_file("node-3", UID_NAME)
+    wait_until((daemon.plan.directory / "data" / UID_NAME).exists)
     stage.run("node-3", "leave")
     for _ in range(2):  # as the kubelet does
-        stage.wait_outside("node-3")
-        stage.restart("node-3")
-    stage.wait_outside("node-3")
+        wait_outside(daemon)
+        restart(daemon)
+    wait_outside(daemon)
     stage.run("node-3", "join")
     assert cluster == stage.wait_one_cluster(), "it joins when it is told to"
     stage.run("node-3", "leave")
-    stage.wait_outside("node-3")
-    stage.create_node("node-3")
-    stage.restart("node-3")
+    wait_outside(daemon)
+    stage.recreate_node("node-3")
+    restart(daemon)
     assert cluster == stage.wait_one_cluster(), "a Node that was created anew joins"
 
 
-def main(folder: Path) -> None:
-    """Run the whole test in the namespaces of this process."""
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    for address in NODES.values():
-        subprocess.run(["ip", "address", "add", f"{address}/32", "dev", "lo"], check=True)
-    with ApiServer(folder) as server:
-        stage = Stage(folder, server)
-        stage.make_account(stage.administer(lambda client: install(client, NODES)), folder / "ca.crt")
-        try:
-            play(stage, server, folder)
-        finally:
-            stage.close()
+def replace_founder(stage: Stage, cluster: str) -> None:
+    """The founder's host is replaced by a clone of another, while the cluster's objects are emptied."""
+    founder, other = stage.daemons["node-1"], stage.daemons["node-2"]
+    running = {status["incarnation"] for status in stage.statuses()}
+    wait_until(
+        lambda: other.ask("GET", "/v1/decisions")["electors"],
+        "all daemons are electors, so that their quorum survives the loss of a disk",
+        accept=lambda electors: {elector["incarnation"] for elector in electors} == running,
+    )
+    founder.kill()
+    shutil.rmtree(founder.plan.directory)
+    shutil.copytree(other.plan.directory / "data", founder.plan.directory / "data")
+    key = stage.shared_key()
+    # `helm upgrade --force` empties both objects.
+    stage.administer(lambda client: client.patch(CONFIG_MAPS, OBJECT, {"data": None}, NAMESPACE))
+    stage.administer(lambda client: client.patch(SECRETS, SECRET, {"data": None}, NAMESPACE))
+    founder.start()
+    assert cluster == stage.wait_one_cluster(), "a founder without its disk joins the others"
+    assert (founder.plan.directory / "data" / "set-aside-1" / "kubernetes-keys").exists()
+
+    # No controller is running, so the new daemon records its Node itself.
+    uid = stage.administer(lambda client: client.get(NODES, founder.name))["metadata"]["uid"]
+    identity = f"{founder.name}#{founder.ask('GET', '/v1/status')['incarnation']}"
+    wait_until(lambda: stage.read(BINDINGS), accept=lambda data: identity == data.get(REGISTERED + uid))
+    assert {"cluster": cluster} == stage.read(OBJECT), "a member has filled in what was lost"
+    assert {key} == {stage.shared_key()} == stage.accepted_keys()
 
 
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+def rotate_key(stage: Stage) -> str:
+    """Replaces the key in the Secret and in all daemons, and returns the new key's id."""
+    before = stage.shared_key()
+    stage.run("node-2", "keyring", "rotate", f"--timeout={PATIENCE_S}")
+    key = stage.shared_key()
+    assert key != before
+    assert stage.accepted_keys() == {key}
+    return key

@@ -8,35 +8,31 @@ Kubernetes' controllers normally would.
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
-import select
-import shutil
 import signal
 import socket
 import subprocess
-import threading
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, fields, replace
+from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
 
 from simulations.testbeds.hosts.callers import PAUSE_S, Callers
-from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.place import within
-from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
+from simulations.testbeds.hosts.pod_cluster import POOLS, PodCluster, serve
+from simulations.testbeds.hosts.pod_daemon import PodPlan
+from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.routed_cluster import RoutesProcess, log_tails
-from simulations.testbeds.hosts.segments import UPLINK, Segments
+from simulations.testbeds.hosts.segments import UPLINK
 from simulations.testbeds.installation import ACCOUNT as POD_ACCOUNT
-from simulations.testbeds.installation import NAMESPACE, apply, install
+from simulations.testbeds.installation import NAMESPACE, apply
 from simulations.testbeds.waiting import wait_until
 from weaveipam.daemon.kubernetes.pod_cache import DAEMON_LABEL
-from weaveipam.kube.access import ACCOUNT, from_kubeconfig
 from weaveipam.kube.client import NODES, PODS, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
@@ -56,29 +52,8 @@ _CONNECT_TIMEOUT_S = 0.1
 """The timeout for one connection attempt by the client, in seconds."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PodPlan(DaemonPlan):
-    """The plan for a daemon that finds the API server and its service account as it would in a pod."""
-
-    account: Path
-    """The directory with the service account's token, namespace and CA certificate."""
-    port: int
-    """The API server's port on the node's loopback interface."""
-
-    def command(self) -> list[str]:
-        """Returns a command line that starts the daemon with its service account in a private /run."""
-        script = f'mount -t tmpfs none /run && mkdir -p {ACCOUNT} && cp "$0"/* {ACCOUNT} && exec env "$@"'
-        unshare = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(self.account)]
-        variables = ["KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={self.port}"]
-        return [*unshare, *variables, *DaemonPlan.command(self), "--kubernetes"]
-
-
-class AnnouncingCluster(Closable):
-    """
-    A cluster whose daemons announce Service addresses. Node N has 172.30.0.N and fd30:0::N.
-
-    `close` removes everything except the objects on the API server.
-    """
+class AnnouncingCluster(PodCluster):
+    """A cluster whose daemons announce Service addresses."""
 
     def __init__(
         self, directory: Path, kubeconfig: Path, count: int, preset: str, arguments: Sequence[str] = ()
@@ -93,51 +68,21 @@ class AnnouncingCluster(Closable):
             preset: The daemons' timing preset.
             arguments: Extra arguments for the routes processes, in addition to `--pool`.
         """
-        self._access = from_kubeconfig([kubeconfig])
-        self.has_api_server = True
-        """Whether the nodes can reach the API server. Set it to False to simulate an outage."""
-        names = [f"node-{number}" for number in range(1, count + 1)]
-        port = int(self._access.server.rpartition(":")[2])
+        super().__init__(directory, kubeconfig, count)
         with ExitStack() as stack:
-            self.lab = stack.enter_context(Segments())
-            self._client = self.lab.add("client", 0, 100)
-            self._hosts = {name: self.lab.add(name, 0, number) for number, name in enumerate(names, 1)}
+            stack.push(self._stack)
+            self._client = self._add_host("client", 100)
             for name, host in self._hosts.items():
-                for number in (PORT, OTHER_PORT):
-                    _serve(stack, host, ("::", number), partial(_greet, name))
-            for host in (self._client, *self._hosts.values()):
-                _serve(stack, host, ("::", port), partial(self._forward, port))
-            account = self._install(directory / "account", kubeconfig.with_name("ca.crt"))
-            self.daemons: dict[str, Daemon] = {}
+                for port in (PORT, OTHER_PORT):
+                    serve(stack, host, ("::", port), partial(_greet, name))
             self.routes: dict[str, RoutesProcess] = {}
-            for plan in plan_cluster(names, self.lab, directory, ("pods=10.32.0.0/16",)):
-                values = {field.name: getattr(plan, field.name) for field in fields(plan)}
-                daemon = Daemon(replace(PodPlan(**values, account=account, port=port), preset=preset))
-                self.daemons[plan.name] = stack.enter_context(daemon)
+            for plan in plan_cluster([*self.daemons], self.lab, directory, POOLS):
+                daemon = self.daemons[plan.name]
+                daemon.plan = PodPlan.of(replace(plan, preset=preset), self._account, self._port)
                 self.routes[plan.name] = stack.enter_context(
                     RoutesProcess(daemon, ["--pool=pods", *arguments])
                 )
             self._stack = stack.pop_all()
-
-    def _install(self, account: Path, authority: Path) -> Path:
-        """Creates the Nodes and weaveipam's objects, and fills and returns the account directory."""
-        addresses = {name: f"172.30.0.{number}" for number, name in enumerate(self._hosts, 1)}
-        for name in addresses:
-            self.administer(partial(Client.create, kind=NODES, new={"metadata": {"name": name}}))
-        account.mkdir(parents=True)
-        (account / "token").write_text(self.administer(lambda client: install(client, addresses)))
-        (account / "namespace").write_text(NAMESPACE)
-        shutil.copy(authority, account)
-        return account
-
-    def administer(self, action: Callable[[Client], Awaitable[T]]) -> T:
-        """Calls an async function with an administrator's API client, and returns its result."""
-
-        async def run() -> T:
-            async with Client(self._access) as client:
-                return await action(client)
-
-        return asyncio.run(run())
 
     def allow(self, manifest: Path) -> None:
         """Applies the manifest that grants the daemons the RBAC permissions to announce Services."""
@@ -294,21 +239,6 @@ class AnnouncingCluster(Closable):
         logs = partial(log_tails, self.routes)
         return wait_until(condition, what, timeout_s=WAIT_TIMEOUT_S, pause_s=0.05, details=logs)
 
-    def close(self) -> None:
-        """Stops all processes and removes the network. Safe to call more than once."""
-        self._stack.close()
-
-    def _forward(self, port: int, downstream: socket.socket) -> None:
-        """Proxies a connection from a host's namespace to the API server outside it."""
-        with socket.create_connection(("127.0.0.1", port)) as upstream:
-            for end in (downstream, upstream):
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while self.has_api_server:
-                for source in select.select([downstream, upstream], [], [], 0.2)[0]:
-                    if not (data := source.recv(1 << 16)):
-                        return
-                    (upstream if source is downstream else downstream).sendall(data)
-
 
 async def create_service(
     client: Client, name: str, addresses: Sequence[Announced], nodes: Iterable[str], policy: str = "Cluster"
@@ -353,25 +283,3 @@ def _greet(name: str, connection: socket.socket) -> None:
     connection.sendall(name.encode())
     while data := connection.recv(64):
         connection.sendall(data)
-
-
-def _serve(
-    stack: ExitStack, host: str, endpoint: tuple[str, int], handle: Callable[[socket.socket], None]
-) -> None:
-    """Listens on a host until the exit stack is closed, and handles each connection in a thread."""
-    listener = within(
-        host, lambda: socket.create_server(endpoint, family=socket.AF_INET6, dualstack_ipv6=True)
-    )
-    stack.enter_context(listener)
-    stack.callback(listener.shutdown, socket.SHUT_RDWR)
-
-    def handle_and_close(connection: socket.socket) -> None:
-        with suppress(OSError), connection:
-            handle(connection)
-
-    def accept() -> None:
-        with suppress(OSError):
-            while True:
-                threading.Thread(target=handle_and_close, args=(listener.accept()[0],), daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()

@@ -36,6 +36,7 @@ from weaveipam.daemon.lazy_imports import lean_imports
 from weaveipam.routing.lazy_imports import import_messages_only
 
 _NETWORK = Path("/proc/thread-self/ns/net")
+_CLONE_NEWNS = 0x20000
 _REQUEST_BYTES_MAX = 1 << 20
 _REPORT_BYTES = 32
 """The fixed size to which each report (a PID or an exit status) is padded, so that reads never mix two."""
@@ -52,13 +53,18 @@ class Forked:
         streams: tuple[IO[Any], IO[Any], IO[Any]],
         environ: Mapping[str, str] = os.environ,
         directory: Path | None = None,
+        mounts: str = "",
     ) -> None:
-        """Starts the process, with `streams` as its stdin, stdout and stderr."""
+        """
+        Starts the process, with `streams` as its stdin, stdout and stderr.
+
+        If `mounts` has shell commands, the process gets a private mount namespace, in which they run first.
+        """
         self.args = ["weaveipam", *map(str, arguments)]
         self.returncode: int | None = None
         self._read_lock = threading.Lock()
         self._reports, write_end = os.pipe()
-        request = json.dumps([self.args, dict(environ), str(directory or Path.cwd())]).encode()
+        request = json.dumps([mounts, self.args, dict(environ), str(directory or Path.cwd())]).encode()
         with _lock, _NETWORK.open("rb") as network, os.fdopen(write_end, "wb") as reports:
             socket.send_fds(_server(), [request], [file.fileno() for file in (reports, network, *streams)])
         self.pid = self._read("pid")
@@ -107,10 +113,12 @@ class Forked:
         return int(report[name])
 
 
-def start(arguments: Sequence[str | Path], log: Path, environ: Mapping[str, str] = os.environ) -> Forked:
+def start(
+    arguments: Sequence[str | Path], log: Path, environ: Mapping[str, str] = os.environ, mounts: str = ""
+) -> Forked:
     """Starts `weaveipam` with an empty stdin, and appends its stdout and stderr to a log file."""
     with Path(os.devnull).open("rb") as devnull, log.open("ab") as output:
-        return Forked(arguments, (devnull, output, output), environ)
+        return Forked(arguments, (devnull, output, output), environ, mounts=mounts)
 
 
 def run(
@@ -118,6 +126,7 @@ def run(
     typed: str = "",
     environ: Mapping[str, str] = os.environ,
     directory: Path | None = None,
+    mounts: str = "",
     timeout_s: float = 120.0,
 ) -> subprocess.CompletedProcess[str]:
     """
@@ -133,7 +142,7 @@ def run(
     ):
         stdin.write(typed)
         stdin.seek(0)
-        process = Forked(arguments, (stdin, output, errors), environ, directory)
+        process = Forked(arguments, (stdin, output, errors), environ, directory, mounts)
         try:
             process.wait(timeout_s)
         finally:
@@ -201,7 +210,10 @@ def _serve() -> None:
         _report(reports, status=os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
         os._exit(0)
     _enter(network)
-    _adopt_environment(streams, *json.loads(request))
+    mounts, *settings = json.loads(request)
+    if mounts:
+        _mount_privately(mounts)
+    _adopt_environment(streams, *settings)
     _report(reports, pid=os.getpid())
     os.close(reports)
 
@@ -217,6 +229,13 @@ def _enter(network: int) -> None:
     if is_other and ctypes.CDLL(None, use_errno=True).setns(network, 0) != 0:
         raise OSError(ctypes.get_errno(), f"setns: {os.strerror(ctypes.get_errno())}")
     os.close(network)
+
+
+def _mount_privately(commands: str) -> None:
+    """Moves this process into a new mount namespace, and runs shell commands there."""
+    if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNS) != 0:
+        raise OSError(ctypes.get_errno(), f"unshare: {os.strerror(ctypes.get_errno())}")
+    subprocess.run(["sh", "-c", f"mount --make-rprivate / && ({commands})"], check=True)
 
 
 def _adopt_environment(

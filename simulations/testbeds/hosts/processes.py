@@ -183,11 +183,14 @@ class Daemon(Closable):
         """Starts the daemon without waiting for it to become ready. Its output is appended to `log`."""
         assert self.pid is None, f"{self.name} is already running"
         self.plan.directory.mkdir(parents=True, exist_ok=True)
-        self._process = self.launch(self.plan.command(), self.log)
+        self._process = self._spawn()
+
+    def _spawn(self) -> Process:
+        return self.launch(self.plan.command(), self.log)
 
     def launch(self, command: Sequence[str], log: Path) -> Process:
         """Starts a command in the daemon's network namespace, and appends its output to a log file."""
-        environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
+        environ = clean_environ()
 
         def start_here() -> Process:
             if self.is_forked and tuple(command[: len(WEAVEIPAM)]) == WEAVEIPAM:
@@ -302,6 +305,11 @@ class Daemon(Closable):
 
     def _failure(self, what: str) -> DaemonError:
         return DaemonError(f"{self.name} {what}; the end of {self.log}:\n{self.log_tail()}")
+
+
+def clean_environ() -> dict[str, str]:
+    """Returns this process's environment without the variables that would configure weaveipam."""
+    return {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
 
 
 def cpu_s(pid: int | None) -> float:

@@ -15,7 +15,7 @@ from simulations.testbeds.installation import NAMESPACE, apply
 from simulations.testbeds.waiting import async_wait_until
 from support.balancing import ServiceCluster, addresses_of, serving_services
 from support.patience import PATIENCE_S
-from support.pledging import ADDRESSES, POOL, RANGE, Lan, pledging
+from support.pledging import ADDRESSES, POOL, RANGE, Lan, pledging, restart_with
 from support.releases import PREVIOUS, check_out, controller_of
 from weaveipam.controller.pools.config_sync import FILE, NAME
 from weaveipam.controller.pools.deletion import POOLS
@@ -88,10 +88,7 @@ def install(lan: Lan, names: str, sources: Path | None) -> None:
     """Restarts daemons with a release, one after the other."""
     for daemon in lan.daemons:
         if daemon.name in names:
-            daemon.terminate()
-            daemon.sources = sources
-            daemon.start()
-            daemon.wait_ready()
+            restart_with(daemon, sources)
 
 
 @pytest.mark.root

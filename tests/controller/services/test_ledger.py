@@ -17,7 +17,7 @@ from simulations.testbeds.installation import NAMESPACE
 from support.balancing import addresses_of
 from support.manager import managing
 from support.mutation import Mutation
-from support.pledging import ADDRESSES, POOL, Lan, pledging
+from support.pledging import ADDRESSES, POOL, Lan, pledging, restart_with, try_allocate
 from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.manager import Manager
@@ -115,15 +115,15 @@ async def test_a_partitioned_daemon_gives_no_service_address_to_another_client(
         await cluster.service("web", {STATIC: first})
         await cluster.served("web", first)
 
-        assert f"Services got {first} while a node was down" in other.allocate("vm", first)
+        assert f"Services got {first} while a node was down" in try_allocate(other, "vm", first)
         await cluster.service("late", {STATIC: second})
         await cluster.waits("late", "DaemonsNotReady")
         await cluster.delete(SERVICES, "late")
 
         lan.relay.heal(other.name)
         await until_recorded(lan)
-        assert "is in use" in other.allocate("vm", first)
-        assert "" == other.allocate("vm", second)
+        assert "is in use" in try_allocate(other, "vm", first)
+        assert "" == try_allocate(other, "vm", second)
 
 
 async def test_a_change_of_the_pool_is_one_write_and_a_restart_is_none(
@@ -164,7 +164,7 @@ async def test_an_old_pledge_does_not_count_when_a_pool_regains_services(
         pledges = (await lan.ledger()).data
         lan.change_pool(services=None, manual=True)
         await lan.until_pledged()
-        await cluster.eventually(lambda: not lost.allocate("vm", address))
+        await cluster.eventually(lambda: not try_allocate(lost, "vm", address))
         lost.kill()
         if is_seen_by == "controller":
             for daemon in lan.daemons[:2]:  # so that no elector still has a withdrawal to write
@@ -194,14 +194,14 @@ async def test_a_daemon_marks_a_pool_that_its_clients_already_use(
         cluster, other = lan.cluster, lan.daemons[1]
         await cluster.stop()
         lan.change_pool(services=None, manual=True)
-        await cluster.eventually(lambda: not other.allocate("vm", ADDRESSES[0]))
+        await cluster.eventually(lambda: not try_allocate(other, "vm", ADDRESSES[0]))
 
         lan.change_pool(services="local")
 
         polling = cluster.polling()
         while not (await lan.ledger()).is_shared(POOL):
             await polling.pause(other.log_tail())
-        assert "" == other.allocate("second-vm", ADDRESSES[1])
+        assert "" == try_allocate(other, "second-vm", ADDRESSES[1])
         cluster.start()
 
 
@@ -240,10 +240,7 @@ async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiSer
 
         def install(sources: Path | None) -> None:
             for daemon in running:
-                daemon.terminate()
-                daemon.sources = sources
-                daemon.start()
-                daemon.wait_ready()
+                restart_with(daemon, sources)
 
         await cluster.stop()
         lan.change_pool(ranges=[WIDER])
@@ -271,7 +268,7 @@ async def test_an_upgrade_and_a_rollback_with_a_node_down(own_api_server: ApiSer
         with controller_of(previous, running[0], own_api_server.kubeconfig):
             await assign("rolled-back", third)
             assert [first, second, third] == (await lan.ledger()).unrecorded
-            assert "while a node was down" in running[1].allocate("vm", second)
+            assert "while a node was down" in try_allocate(running[1], "vm", second)
             lost.start()
             await until_recorded(lan)
         cluster.start()

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from simulations.testbeds.apiserver import ApiServer
-from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, PORT, AnnouncingCluster, PodPlan
+from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, PORT, AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN, Callers
 from simulations.testbeds.hosts.namespaces import SWITCH
 from simulations.testbeds.hosts.segments import bridge_of
@@ -117,7 +117,6 @@ def machine(
 ) -> Iterator[VirtualMachine]:
     """A node with weaveipam, kube-proxy, and a server that belongs to no Service."""
     peer, credentials = cluster.daemons[OTHER], api_server.kubeconfig.parent
-    assert isinstance(peer.plan, PodPlan)
     with VirtualMachine(cluster.lab, [SWITCH, SWITCH], tmp_path_factory.mktemp("vm")) as made:
         configure(made, INTERFACE, peer)
         for name, text in NETWORKD.items():

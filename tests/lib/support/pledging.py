@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from simulations.testbeds.hosts.cluster import plan_cluster
-from simulations.testbeds.hosts.processes import Daemon, DaemonPlan, HttpError
+from simulations.testbeds.hosts.pod_daemon import PodDaemon, PodPlan, write_account
+from simulations.testbeds.hosts.processes import Daemon, HttpError
 from simulations.testbeds.hosts.relay import Relay
 from simulations.testbeds.installation import NAMESPACE, install
 from support.balancing import ServiceCluster, serving_services
 from weaveipam.controller.address_set import address_set, texts_of
 from weaveipam.controller.services.pledges import Pledger, Pledges
-from weaveipam.kube.access import ACCOUNT, from_kubeconfig
+from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NODES, Client, ExistsError
 from weaveipam.kube.service_ledger import NAME, Ledger
 
@@ -24,31 +24,21 @@ ADDRESSES = [f"192.0.2.{last}" for last in range(10, 18)]
 RANGE = f"{ADDRESSES[0]}-{ADDRESSES[-1]}"
 
 
-class PodDaemon(Daemon):
-    """A daemon that sees the files of a service account, in a mount namespace of its own. Needs root."""
+def try_allocate(daemon: Daemon, key: str, address: str) -> str:
+    """Requests an address for another client than a Service. Returns why that failed, or nothing."""
+    try:
+        daemon.ask("POST", "/v1/allocations?wait=0.3", {"key": key, "address": address, "durable": True})
+    except HttpError as error:
+        return str(error)
+    return ""
 
-    sources: Path | None = None
-    """The sources of an earlier release to run instead."""
 
-    def __init__(self, plan: DaemonPlan, account: Path, port: str) -> None:
-        super().__init__(plan)
-        script = f'mount -t tmpfs none /run && mkdir -p {ACCOUNT} && cp "$0"/* {ACCOUNT} && exec "$@"'
-        self._prefix = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, str(account)]
-        self._prefix += ["env", "KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={port}"]
-
-    def start(self) -> None:
-        """Starts the daemon with `--kubernetes` in its mount namespace."""
-        self.plan.directory.mkdir(parents=True, exist_ok=True)
-        release = ["env", "-C", str(self.sources)] if self.sources else []  # Python looks there first
-        self._process = self.launch([*self._prefix, *release, *self.plan.command(), "--kubernetes"], self.log)
-
-    def allocate(self, key: str, address: str) -> str:
-        """Requests an address for another client than a Service. Returns why that failed, or nothing."""
-        try:
-            self.ask("POST", "/v1/allocations?wait=0.3", {"key": key, "address": address, "durable": True})
-        except HttpError as error:
-            return str(error)
-        return ""
+def restart_with(daemon: PodDaemon, sources: Path | None) -> None:
+    """Restarts a daemon with the sources of an earlier release, or with this release."""
+    daemon.terminate()
+    daemon.plan = replace(daemon.plan, sources=sources)
+    daemon.start()
+    daemon.wait_ready()
 
 
 @dataclass
@@ -98,22 +88,17 @@ async def pledging(
     The daemons run the release in `sources`, if that is set.
     """
     access, account = from_kubeconfig([kubeconfig]), folder / "account"
-    account.mkdir()
+    port = int(access.server.rpartition(":")[2])
     async with Client(access) as admin:
-        (account / "token").write_text(await install(admin, {}))
+        write_account(account, await install(admin, {}), kubeconfig)
         for name in names:
             with suppress(ExistsError):
                 await admin.create(NODES, {"metadata": {"name": name}})
-    (account / "namespace").write_text(NAMESPACE)
-    shutil.copy(kubeconfig.with_name("ca.crt"), account)
     with Relay([*names]) as relay, ExitStack() as stack:
         plans = plan_cluster([*names], relay, folder, ("pods=10.32.0.0/24",))
-        daemons = [
-            stack.enter_context(PodDaemon(it, account, access.server.rpartition(":")[2])) for it in plans
-        ]
+        daemons = [PodDaemon(replace(PodPlan.of(plan, account, port), sources=sources)) for plan in plans]
         for daemon in daemons:
-            daemon.sources = sources
-            daemon.start()
+            stack.enter_context(daemon).start()
         for daemon in daemons:
             daemon.wait_ready()
         async with serving_services(kubeconfig, daemons[0], namespace) as cluster:

@@ -28,6 +28,8 @@ settings.register_profile("patient", deadline=None, suppress_health_check=[Healt
 settings.load_profile("patient")
 
 Daemon.is_forked = True
+# With less garbage collection, kubectl and other Go programs need up to a third less CPU time.
+os.environ.setdefault("GOGC", "400")
 
 
 def pytest_configure(config: pytest.Config) -> None:

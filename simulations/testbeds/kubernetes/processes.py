@@ -31,7 +31,7 @@ These values keep the kubelet from finding the machine's registry credentials, w
 home directory and at the cloud's metadata service.
 """
 
-INHERITED_VARIABLES = ("PATH", "PYTHONPATH", ASSETS)
+INHERITED_VARIABLES = ("GOGC", "PATH", "PYTHONPATH", ASSETS)
 """The environment variables that a cluster's processes inherit."""
 
 

@@ -85,7 +85,8 @@ RUN WEAVEIPAM_RELEASE=1 /build/bin/python -m build --wheel --no-isolation --outd
 RUN cd /opt/weaveipam/lib/*/site-packages \
  && find cni/bin -type f ! -name "weaveipam-$(uname -m)" -delete \
  && find simulations simulations/testbeds -mindepth 1 -maxdepth 1 \
-      ! -name __init__.py ! -name demo.py ! -name testbeds ! -name hosts -exec rm --recursive {} + \
+      ! -name __init__.py ! -name demo.py ! -name testbeds ! -name hosts ! -name waiting.py \
+      -exec rm --recursive {} + \
  && find . -type d \( -name tests -o -name __pycache__ \) -prune -exec rm --recursive {} + \
  && find . -type f -regextype egrep -regex '.*\.(c|cc|cpp|h|pxd|pxi|pyi|pyx)' -delete \
  && find . -type f -name '*.so' -exec strip --strip-unneeded {} + \

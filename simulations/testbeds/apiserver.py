@@ -177,8 +177,7 @@ class ApiServer:
             f"--listen-peer-urls={peer_url}",
             f"--initial-advertise-peer-urls={peer_url}",
             f"--initial-cluster=default={peer_url}",
-            "--heartbeat-interval=20",  # even a single member waits for an election before it serves
-            "--election-timeout=100",
+            "--election-timeout=500",  # even a single member waits for an election before it serves
         )
 
     def _is_ready(self) -> bool:

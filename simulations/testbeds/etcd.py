@@ -1,21 +1,23 @@
-"""Reads and restores the keys of a running etcd, through its JSON gateway. Keys and values stay in base64."""
+"""Reads and restores Kubernetes objects through etcd's JSON gateway. Keys and values stay in base64."""
 
 from __future__ import annotations
 
 import http.client
 import json
+from base64 import b64encode
 from collections.abc import Mapping
 from contextlib import closing
 from typing import Any
 
-_ALL_KEYS = {"key": "AA==", "range_end": "AA=="}
+_OBJECTS = {"key": b64encode(b"/registry/").decode(), "range_end": b64encode(b"/registry0").decode()}
+"""The range of the keys of Kubernetes objects. The API server crashes if its compactor's key is deleted."""
 _OPERATIONS_MAX = 128
 """The default limit of etcd for one transaction."""
 
 
 def read_keys(port: int) -> dict[str, str]:
-    """Returns the value of every key, starting with the most recently created one."""
-    response = _call(port, "range", {**_ALL_KEYS, "sort_order": "DESCEND", "sort_target": "CREATE"})
+    """Returns the key and value of every object, starting with the most recently created one."""
+    response = _call(port, "range", {**_OBJECTS, "sort_order": "DESCEND", "sort_target": "CREATE"})
     return {entry["key"]: entry.get("value", "") for entry in response["kvs"]}
 
 

@@ -106,7 +106,7 @@ async def apply(client: Client, *files: Path) -> None:
     would make the next controller wait.
     """
     for file in files:
-        for item in yaml.safe_load_all(file.read_text()):
+        for item in yaml.load_all(file.read_text(), yaml.CSafeLoader):
             kind = _KINDS[item["kind"]]
             if kind is LEASES:
                 item["spec"] = {"holderIdentity": ""}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -11,6 +12,9 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
+
+KUBECTL_CACHE = "cache"
+"""The directory beside a server's kubeconfig in which kubectl remembers the server's CRDs."""
 
 _idle: list[tuple[ApiServer, ExitStack]] = []
 """The servers that no test uses, each with the stack that stops it."""
@@ -24,6 +28,7 @@ def empty_api_server() -> Iterator[ApiServer]:
         yield server
         if not server.was_stopped:  # otherwise it may have other flags, certificates or revisions
             server.reset()
+            shutil.rmtree(server.kubeconfig.with_name(KUBECTL_CACHE), ignore_errors=True)
             _idle.append((server, cleanup.pop_all()))
 
 
@@ -38,4 +43,6 @@ def _start() -> tuple[ApiServer, ExitStack]:
         pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="apiserver-")))
-        return stack.enter_context(ApiServer(folder)), stack.pop_all()
+        # Without compaction, no result depends on the server's age.
+        server = ApiServer(folder, flags=["--etcd-compaction-interval=0"])
+        return stack.enter_context(server), stack.pop_all()

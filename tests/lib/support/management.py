@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 import yaml
 
+from support.api_servers import KUBECTL_CACHE
 from support.loopback import own_place
 
 
@@ -26,7 +27,11 @@ class Kubectl:
         if program is None:
             pytest.skip("kubectl is not installed")
         self._directory = directory
-        self._command = [program, "--kubeconfig", str(kubeconfig)]
+        self._command = [
+            program,
+            f"--kubeconfig={kubeconfig}",
+            f"--cache-dir={kubeconfig.with_name(KUBECTL_CACHE)}",
+        ]
 
     def __call__(self, *words: str, typed: str = "") -> str:
         """The output of a command, which must succeed."""

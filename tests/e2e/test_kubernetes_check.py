@@ -132,7 +132,8 @@ def wrong_pool(stage: Stage) -> None:
     """A daemon with a stored cluster serves with a wrong pool, and the controller's refusal is a finding."""
     daemon = stage.daemons["node-3"]
     daemon.kill()
-    daemon.plan = replace(daemon.plan, pools=(*POOLS, "typo=10.244.0.1/16"))
+    typo = "typo=10.244.0.1/16"
+    daemon.plan = replace(daemon.plan, pools=(*POOLS, typo))
     daemon.start()
     config = shlex.quote('config.toml=pool = [{name = "typo", ranges = ["10.244.0.1/16"]}]')
     stage.run("kubectl -n kube-system delete configmap weaveipam --ignore-not-found")
@@ -144,7 +145,8 @@ def wrong_pool(stage: Stage) -> None:
     stage.expect()
 
     place = daemon.plan.place._replace(bind="127.0.0.1:0")
-    with PodDaemon(replace(daemon.plan, name="new", directory=stage.directory / "new", place=place)) as new:
+    plan = replace(daemon.plan, name="new", directory=stage.directory / "new", place=place, pools=(typo,))
+    with PodDaemon(plan) as new:
         new.start()
         assert 0 != new.wait_for_exit(PATIENCE_S)
     assert "10.244.0.1/16" in new.log.read_text()

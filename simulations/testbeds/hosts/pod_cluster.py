@@ -50,8 +50,9 @@ class PodCluster(Closable):
         self._port = int(self._access.server.rpartition(":")[2])
         self._account = directory / "account"
         write_account(self._account, self.administer(self._install), kubeconfig)
-        with ExitStack() as self._stack:
-            self.lab = self._stack.enter_context(Segments())
+        with ExitStack() as stack:
+            self._stack = stack
+            self.lab = stack.enter_context(Segments())
             self._hosts = {
                 name: self._add_host(name, number) for number, name in enumerate(self.addresses, 1)
             }
@@ -61,8 +62,8 @@ class PodCluster(Closable):
                     name=name, directory=directory / name, place=self.lab.place(name), pools=pools
                 )
                 daemon = PodDaemon(PodPlan.of(plan, self._account, self._port))
-                self.daemons[name] = self._stack.enter_context(daemon)
-            self._stack = self._stack.pop_all()
+                self.daemons[name] = stack.enter_context(daemon)
+            self._stack = stack.pop_all()
 
     def administer(self, action: Callable[[Client], Awaitable[T]]) -> T:
         """Calls an async function with an administrator's API client, and returns its result."""

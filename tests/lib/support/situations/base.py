@@ -41,8 +41,10 @@ class Nodes(Protocol):
     """A `RoutedCluster` or an `AnnouncingCluster`."""
 
     lab: Segments
-    daemons: dict[str, Daemon]
     routes: dict[str, RoutesProcess]
+
+    @property
+    def daemons(self) -> Mapping[str, Daemon]: ...
 
 
 C = TypeVar("C", bound=Nodes)

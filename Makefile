@@ -18,6 +18,8 @@ IMAGE :=
 CHECKOUT := $(INSTALLED)/checkout
 # The environment, the cache and the output of `make docs`.
 DOCS := build/docs
+# The commit with which `make test-changed` compares. The default is the merge base with main.
+BASE := $(CI_BASE)
 # The parts that `make sim-nightly` runs.
 PARTS := seeds tests vm arm64 fresh defects coverage
 # What `make kubernetes` installs, and where. Set KUBEBUILDER_ASSETS to use other binaries.
@@ -47,7 +49,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help demo test test-all test-fresh coverage kubernetes check bench bench-compare bench-scale sim
-.PHONY: test-nightly test-vm test-arm64
+.PHONY: test-changed test-nightly test-vm test-arm64
 .PHONY: netbox nomad network-services sim-nightly wheel image release docs generate lock clean
 
 help: ## list the targets
@@ -63,20 +65,24 @@ test: test-all ## run the quick tests and one end-to-end test per process (up to
 
 # When testing the sources, build the CNI plugin first, because otherwise each worker would build it.
 # When testing a wheel, copy everything except the packages, so that the tests import them from the wheel.
+# The copies keep their timestamps, so that pytest need not compile the tests again.
 test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## run all but the nightly tests
 	@if [ -n "$(WHEEL)" ]; then
 	  rm -rf $(CHECKOUT)
 	  mkdir $(CHECKOUT)
 	  for name in *; do
 	    case $$name in build | cni | dist | ring | simulations | weaveipam) continue ;; esac
-	    cp -r "$$name" $(CHECKOUT)
+	    cp -Rp "$$name" $(CHECKOUT)
 	  done
 	  PATH="$(CURDIR)/$(INSTALLED)/bin:$$PATH"
 	  cd $(CHECKOUT)
-	  exec pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
+	  exec python -P -m pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
 	fi
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
+
+test-changed: check test ## run the checks, the quick tests, and the slow tests for your changes; BASE=COMMIT
+	@CI_BASE="$(BASE)" exec .ci/run affected
 
 test-fresh: $(VENV)/installed ## run the demo and tests on a minimal Debian (needs root and debootstrap)
 	@exec $(BIN)/python -m simulations.testbeds.fresh_machine make demo test
@@ -280,22 +286,23 @@ $(DOCS)/installed: requirements/docs.lock
 	$(DOCS)/venv/bin/python -m pip install --quiet --require-hashes --no-compile --requirement $<
 	touch $@
 
-# Installs the wheel with its runtime dependencies. The next rule adds the test dependencies.
+# Installs the wheel with its runtime dependencies. The next rule adds those of .venv, for the tests.
 $(INSTALLED)/runtime: $(wildcard dist/*.whl) requirements/runtime.lock
 	@if [ -z "$(wildcard dist/*.whl)" ]; then
 	  echo "There is no wheel in dist/. Build it first: make wheel" >&2
 	  exit 1
 	fi
-	$(find_python)
+	$(make_venv)
 	echo "Installing $(wildcard dist/*.whl) into $(INSTALLED)"
-	"$$python" -m venv --clear $(INSTALLED)
+	$(BIN)/python -m venv --clear $(INSTALLED)
 	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement requirements/runtime.lock
 	$(INSTALLED)/bin/python -m pip install --quiet --no-deps dist/*.whl
 	touch $@
 
-$(INSTALLED)/tests: $(INSTALLED)/runtime requirements/dev.lock
-	@awk '/^[a-z]/ { wanted = !/^(grimp|import-linter|mypy|ruff|ziglang)==/ } wanted' $(word 2,$^) > $@.lock
-	$(INSTALLED)/bin/python -m pip install --quiet --require-hashes --requirement $@.lock --no-compile --no-deps
+# Python ignores the .pth files in a directory that is added in this way, so the sources stay invisible.
+SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
+$(INSTALLED)/tests: $(INSTALLED)/runtime $(VENV)/dev
+	@$(BIN)/python $(SITE_PACKAGES) > "$$($(INSTALLED)/bin/python $(SITE_PACKAGES))/dev.pth"
 	touch $@
 
 # --- Kubernetes for tests ----------------------------------------------------------------------

@@ -19,7 +19,7 @@ from support.durations import FileDurations
 from weaveipam.daemon.lazy_imports import long_lived_objects
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
-WITHOUT_IO = (Path(__file__).parent / "core", Path(__file__).parent / "ring")
+WITHOUT_IO = ("tests/core/", "tests/ring/")
 """The tests of the packages that perform no I/O. They all get the marker `computes`."""
 SEEDS_BY_DAY = 2
 """How many values of a parameter `seed` run by day. The others run at night."""
@@ -30,6 +30,17 @@ settings.load_profile("patient")
 Daemon.is_forked = True
 # With less garbage collection, kubectl and other Go programs need up to a third less CPU time.
 os.environ.setdefault("GOGC", "400")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Adds the option for `make test-changed`, whose files may have no slow test."""
+    parser.addoption("--allow-empty", action="store_true", help="Succeed if no test is selected.")
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Applies `--allow-empty`."""
+    if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and session.config.option.allow_empty:
+        session.exitstatus = pytest.ExitCode.OK
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -45,8 +56,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if isinstance(item, pytest.Function) and _number_of_seed(item) >= SEEDS_BY_DAY:
             item.add_marker("nightly")
-        if any(map(item.path.is_relative_to, WITHOUT_IO)):
+        if item.nodeid.startswith(WITHOUT_IO):
             item.add_marker("computes")
+        if isinstance(item, pytest.Function) and "program" in item.fixturenames:
+            item.add_marker("native")
         if isinstance(item, pytest.DoctestItem):
             item.add_marker("sources")
         if item.get_closest_marker("sources") and not SOURCES.exists():

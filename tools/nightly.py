@@ -42,7 +42,7 @@ def _defects(_: Checkpoint) -> Steps:
 def _tests(target: str) -> Part:
     """Returns the part for a make target that runs pytest, and so can continue with the next test."""
     return lambda checkpoint: {
-        target: ["make", target, f"ARGS=-p support.resume --checkpoint={checkpoint.path}"]
+        target: ["make", target, f"ARGS=--allow-empty -p support.resume --checkpoint={checkpoint.path}"]
     }
 
 

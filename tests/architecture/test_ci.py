@@ -72,7 +72,7 @@ def run(repository: Path, *arguments: str, **variables: str) -> tuple[int, str, 
 def test_a_full_run_on_main_has_every_step_but_the_long_ones(repository: Path) -> None:
     """A full run executes each target once, and continues after failures in the foreground and background."""
     listed = [line.split()[0] for line in run(repository, "--list")[1].splitlines()]
-    named = run(repository, *(step for step in listed if step not in {"fresh", "image"}))[2]
+    named = run(repository, *(step for step in listed if step not in {"affected", "fresh", "image"}))[2]
 
     assert listed == re.findall(r"^step_(\w+)\(\)", SCRIPT.read_text(), re.MULTILINE)
     for failing in ("test", "check"):
@@ -80,6 +80,8 @@ def test_a_full_run_on_main_has_every_step_but_the_long_ones(repository: Path) -
         assert (status, output.splitlines()[-1]) == (1, f".ci/run {failing}")
         assert sorted(targets) == sorted(set(named))
         assert not [target for target in targets if "-m nightly" in target]
+    timed = re.findall(r"\d+ (\w+)", (repository / "build" / "durations" / "steps").read_text())
+    assert {*listed} - {*timed} == {"affected", "fresh", "image"}
 
 
 def test_named_steps_prepare_what_they_need(repository: Path) -> None:

@@ -61,6 +61,7 @@ def test_help_lists_every_target(tmp_path: Path, path: Path) -> None:
         "demo",
         "test",
         "test-all",
+        "test-changed",
         "test-fresh",
         "test-nightly",
         "test-vm",

@@ -56,9 +56,17 @@ def is_text(path: Path) -> bool:
     return path.suffix != ".pyc" and path.parent.name != "bin"
 
 
+def statements(path: Path) -> list[ast.stmt]:
+    """All statements in a file, at any depth. Unlike `ast.walk`, this spends no time on expressions."""
+    nodes: list[ast.AST] = [ast.parse(path.read_text())]
+    for node in nodes:
+        nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
+    return [node for node in nodes if isinstance(node, ast.stmt)]
+
+
 def imported(path: Path) -> Iterator[str]:
     """All modules that a file may import. For `from a import b`, these are a and a.b."""
-    for node in ast.walk(ast.parse(path.read_text())):
+    for node in statements(path):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module is not None:
@@ -88,7 +96,7 @@ def test_tests_say_the_property() -> None:
     silent = [
         f"{path.relative_to(ROOT)}:{node.lineno} {node.name}"
         for path in checks()
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in statements(path)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         and node.name.startswith("test_")
         and path.name.startswith("test_")
@@ -103,7 +111,7 @@ def test_functions_fit_a_screen() -> None:
     long = [
         f"{path.relative_to(ROOT)}:{node.lineno} {node.name}: {lines} lines"
         for path in [*modules(), *checks()]
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in statements(path)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         and (lines := (node.end_lineno or node.lineno) - node.lineno + 1) > FUNCTION_LINES_MAX
     ]

@@ -62,6 +62,7 @@ def test_the_program_runs_on_this_machine(program: Path) -> None:
 
 @pytest.mark.skipif((ROOT / "cni").exists(), reason="programs of a release are in a wheel: make test WHEEL=1")
 @pytest.mark.parametrize("machine", MACHINES)
+@pytest.mark.native
 def test_a_release_has_small_static_programs(machine: str) -> None:
     """Each release binary is smaller than 100 KiB, and needs no interpreter and no libraries."""
     elf = program_path(machine).read_bytes()

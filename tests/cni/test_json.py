@@ -170,6 +170,7 @@ def inputs(draw: st.DrawFn) -> str:
 @pytest.mark.slow
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(inputs())
+@pytest.mark.native
 def test_the_program_reads_json_like_python(text: str) -> None:
     """The binary and Python find the same socket and version in any input, or both find none."""
     assert chosen(program_path(), text) == expected(text)

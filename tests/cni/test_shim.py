@@ -447,6 +447,7 @@ INPUTS = st.lists(
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(INPUTS)
+@pytest.mark.native
 def test_any_input_is_survived(stdin: bytes) -> None:
     """For any input, the binary exits normally and prints one JSON object."""
     done = subprocess.run(

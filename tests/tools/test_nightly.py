@@ -60,7 +60,7 @@ def test_a_run_keeps_its_seeds_until_the_code_changes(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.computes
 def test_passed_tests_do_not_run_again(tmp_path: Path) -> None:
-    """With a checkpoint, pytest runs the tests that have not passed yet, and succeeds if none remains."""
+    """With a checkpoint, pytest runs only the tests that have not passed yet."""
     (tmp_path / "test_some.py").write_text(TESTS)
     Checkpoint(tmp_path / "tests").start("code")
     environ = {"PYTHONPATH": os.pathsep.join(sys.path), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
@@ -73,4 +73,3 @@ def test_passed_tests_do_not_run_again(tmp_path: Path) -> None:
     assert (1, "1 failed, 2 passed, 1 error") == run("-pxdist", "-n1")
     (tmp_path / "fixed").touch()
     assert (0, "2 passed, 1 deselected") == run()
-    assert (0, "3 deselected") == run()

@@ -37,7 +37,3 @@ class _Resumer:
             self._passing.add(report.nodeid)
         elif report.when == "teardown" and report.nodeid in self._passing:
             self._checkpoint.complete(report.nodeid)
-
-    def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._passed_before:
-            session.exitstatus = pytest.ExitCode.OK

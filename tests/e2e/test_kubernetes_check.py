@@ -7,7 +7,8 @@ import json
 import re
 import shlex
 import subprocess
-import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,21 +27,23 @@ from support.real_page import serving_ui
 
 POOLS = ("pods=10.32.0.0/16", "pods6=fd00:32::/112")
 
+ExpectPage = Callable[..., None]
+
 
 @pytest.mark.slow
 @pytest.mark.root
 def test_check_sees_kubernetes(any_kubeconfig: Path, tmp_path: Path) -> None:
     """Each cause gives one finding, with a remedy that fits the state and works."""
-    with Stage(tmp_path, any_kubeconfig, 3, POOLS) as stage:
+    with Stage(tmp_path, any_kubeconfig, 3, POOLS) as stage, web_ui(stage) as expect_page:
         for name, daemon in stage.daemons.items():
             stage.administer(partial(set_node, name=name))
             daemon.start()
         stage.expect()
-        no_controller_no_key(stage)
+        no_controller_no_key(stage, expect_page)
         full_pool(stage)
         duplicate_addresses(stage)
         wrong_pool(stage)
-        silent_node(stage)
+        silent_node(stage, expect_page)
         stage.has_api_server = False
         stage.expect("kubernetes-unchecked")
         stage.run("weaveipam allocate --key=k --pool=pods")
@@ -77,7 +80,7 @@ def first_command(detail: str) -> str:
     return detail.split("`")[1]
 
 
-def no_controller_no_key(stage: Stage) -> None:
+def no_controller_no_key(stage: Stage, expect_page: ExpectPage) -> None:
     """A Service that waits for the controller is part of that finding."""
     stage.install_controller()
     stage.run("kubectl -n kube-system scale deployment weaveipam-controller --replicas=0")
@@ -88,8 +91,7 @@ def no_controller_no_key(stage: Stage) -> None:
     assert found == stage.expect("controller-down", "key-missing", everywhere=False)
     wanted = [set(found), set(found), None]  # only the first two daemons export the metric
     wait_until(lambda: [*map(reported, stage.daemons.values())], accept=lambda kinds: kinds == wanted)
-    if chromium():
-        asyncio.run(wait_for_page(stage, *map(first_command, found.values()), "default/web", "2 problems"))
+    expect_page(*map(first_command, found.values()), "default/web", "2 problems")
 
     for detail in found.values():
         stage.run(first_command(detail))
@@ -152,15 +154,14 @@ def wrong_pool(stage: Stage) -> None:
     assert "10.244.0.1/16" in new.log.read_text()
 
 
-def silent_node(stage: Stage) -> None:
+def silent_node(stage: Stage, expect_page: ExpectPage) -> None:
     """Checks that the advice for a dead daemon follows its Node and pod, once for both families."""
     stage.administer(lambda client: set_pod(client, "weaveipam", "node-3", NO_IMAGE))
     stage.daemons["node-3"].kill()
     detail = stage.expect("no-answer", "owner-away", words=IMAGE)["no-answer"]
     assert not re.search("taint|delete|remove|Start", detail)
     assert {"owner-away": detail} == stage.expect("owner-away", everywhere=False)
-    if chromium():
-        asyncio.run(wait_for_page(stage, first_command(detail), "1 problem"))
+    expect_page(first_command(detail), "1 problem")
 
     stage.administer(lambda client: set_node(client, "node-3", "Unknown"))
     stage.run(
@@ -178,10 +179,24 @@ def reported(daemon: PodDaemon) -> set[str] | None:
     return {kind for kind, count in counts if int(count)} if counts else None
 
 
-async def wait_for_page(stage: Stage, *texts: str) -> None:
-    """Waits until the web UI shows some texts."""
-    with serving_ui(stage.daemons["node-1"].socket) as address:
-        async with browsing(stage.directory / f"browser-{time.monotonic_ns()}") as page:
+@contextmanager
+def web_ui(stage: Stage) -> Iterator[ExpectPage]:
+    """Yields a function that waits until the web UI shows some texts. Without Chromium, it does nothing."""
+    if not chromium():
+        yield lambda *_: None
+        return
+
+    async def visit(texts: Sequence[str]) -> None:
+        with serving_ui(stage.daemons["node-1"].socket) as address:
             await page.open(address)
             for text in texts:
                 await page.wait_text(text)
+            await page.open("about:blank")
+
+    with asyncio.Runner() as runner:
+        stack = AsyncExitStack()
+        page = runner.run(stack.enter_async_context(browsing(stage.directory / "browser")))
+        try:
+            yield lambda *texts: runner.run(visit(texts))
+        finally:
+            runner.run(stack.aclose())

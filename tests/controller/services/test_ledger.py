@@ -370,7 +370,7 @@ class Faults:
             case _:
                 daemon = chance.choice(self._lan.daemons)
                 with suppress(OSError):  # the daemon is down
-                    if not await asyncio.to_thread(daemon.allocate, f"vm{step}", address):
+                    if not await asyncio.to_thread(try_allocate, daemon, f"vm{step}", address):
                         self.others[f"vm{step}"] = address
 
     async def restart_controller(self) -> None:
@@ -397,7 +397,9 @@ class Faults:
             await cluster.delete(SERVICES, item["metadata"]["name"])
         await until_recorded(self._lan)
         for address in ADDRESSES:
-            if not await asyncio.to_thread(self._lan.daemons[1].allocate, f"last-{address[-2:]}", address):
+            if not await asyncio.to_thread(
+                try_allocate, self._lan.daemons[1], f"last-{address[-2:]}", address
+            ):
                 self.others[f"last-{address[-2:]}"] = address
         for daemon in self._lan.daemons[1:]:
             self._lan.relay.cut(daemon.name)

@@ -150,7 +150,7 @@ def document() -> Schema:
             methods = paths.setdefault(operation.path.replace(":.+", ""), {})
             methods[operation.method.lower()] = operation_object(name, tag, operation)
     report = {"description": "The report of `weaveipam routes`. Its format is unstable.", "type": "object"}
-    preview = {"description": "The pools of `import metallb`. Its format is unstable.", "type": "object"}
+    preview = {"description": "The planned pools and addresses. Its format is unstable.", "type": "object"}
     openapi = {"description": "This document.", "type": "object"}
     schemas = records(responses.Refusal, *(operation.response for operation in OPERATIONS.values()))
     schemas |= {**pools.schemas(), "NodeReport": report, "PreviewRequest": preview, "OpenApi": openapi}

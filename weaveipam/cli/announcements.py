@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import sys
+
 import click
 
-from weaveipam.cli.common import ask, common
+from weaveipam.cli.common import ask, common, failing_on
+from weaveipam.cli.imports.announcers import preview_take_over
 from weaveipam.cli.output import Table, emit
 
 COLUMNS = "address services mode node here+ why"
@@ -12,12 +16,17 @@ COLUMNS = "address services mode node here+ why"
 
 @common("weaveipam announcements", "weaveipam announcements -o json")
 @click.command()
-def announcements() -> None:
+@click.option("--preview", is_flag=True, hidden=True, help="Respond to the request of the kubectl plugin.")
+def announcements(*, preview: bool) -> None:
     """
     Show which node announces each Service address, or why no node does.
 
     All daemons on an address's network report the same node.
     """
+    if preview:
+        with failing_on(ValueError):
+            print(json.dumps(preview_take_over(json.load(sys.stdin))))
+        return
     document = ask("GET", "/v1/announcements")
     facts = {"note": document["why"]} if document["why"] else None
     emit(document, Table(COLUMNS, document["addresses"]), facts=facts)

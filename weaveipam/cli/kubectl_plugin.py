@@ -175,12 +175,12 @@ def _split_option(argument: str) -> tuple[str, str | None]:
 
 
 def capture(
-    command: list[str], timeout_s: float | None = None, stderr: int | None = None
+    command: list[str], timeout_s: float | None = None, stderr: int | None = None, stdin: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
-    """Runs kubectl and captures its output. Standard input is left unread for the user's command."""
+    """Runs kubectl and captures its output. Our standard input is left unread for the user's command."""
     return subprocess.run(  # noqa: S603 - no shell is involved
         command,
-        stdin=subprocess.DEVNULL,
+        input=stdin,
         stdout=subprocess.PIPE,
         stderr=stderr,
         timeout=timeout_s,
@@ -1082,11 +1082,23 @@ def removal_command(service: dict[str, Any]) -> str:
 
 # weaveipam.kubectl.objects
 
-def read_json(command: list[str], purpose: str) -> Any:
+class KubectlError(PluginError):
+    """kubectl, or the command that it ran in a pod, has exited with the status `returncode`."""
+
+    def __init__(self, message: str, returncode: int) -> None:
+        super().__init__(message)
+        self.returncode = returncode
+
+
+def read_json(command: list[str], purpose: str, timeout_s: float | None = None, stdin: bytes = b"") -> Any:
     """Returns the decoded output of kubectl. If it fails, raises PluginError with "cannot PURPOSE"."""
-    result = capture(command, stderr=subprocess.PIPE)
+    try:
+        result = capture(command, timeout_s, subprocess.PIPE, stdin)
+    except subprocess.TimeoutExpired:
+        raise PluginError(f"cannot {purpose}: no response within {timeout_s:g} s") from None
     if result.returncode != 0:
-        raise PluginError(f"cannot {purpose}: {result.stderr.decode(errors='replace').strip()}")
+        error = result.stderr.decode(errors="replace").strip()
+        raise KubectlError(f"cannot {purpose}: {error}", result.returncode)
     return json.loads(result.stdout)
 
 
@@ -1127,6 +1139,8 @@ class ServiceStep(NamedTuple):
     service: Object
     text: str
     renumbers: bool = False
+    keeps: bool = False
+    """Whether the Service already has addresses from the controller."""
     is_blocked: bool = False
 
 
@@ -1157,7 +1171,7 @@ class TakeOverPlanner(NamedTuple):
         if condition["reason"] == "TwoControllers":
             return ServiceStep(service, f"is contested: {condition['message']}", is_blocked=True)
         if condition["reason"] != FOREIGN_STATUS:
-            return ServiceStep(service, f"keeps {shown}")
+            return ServiceStep(service, f"keeps {shown}", keeps=True)
         if obstacle := self._find_obstacle(service, shown):
             return ServiceStep(service, obstacle, is_blocked=True)
         return ServiceStep(service, f"gets a new address in place of {shown}", renumbers=True)
@@ -1237,10 +1251,275 @@ def _spans(texts: Iterable[str], version: int) -> Iterator[tuple[int, int]]:
             yield int(network[0]), int(ip_address(last) if last else network[-1]) + 1
 
 
-# weaveipam.kubectl.take_over
+# weaveipam.kubectl.take_over_check
+
+ANNOUNCEMENT_TIMEOUT_S = 60.0
+"""Seconds to wait for an announcement. They cover the failover from a node that has just lost power."""
+SETTLED_S = 5.0
+"""Seconds for which the result of an election must last to count, unless a node has confirmed it."""
+POLL_TIMEOUT_S = 20.0
+"""Seconds after which a daemon that does not respond during the wait is replaced by another."""
+
+
+class AnnouncementCheck:
+    """Reads the state of Service addresses from a daemon pod, as rows of `responses.AnnouncementPreview`."""
+
+    def __init__(self, invocation: Invocation, pod: str) -> None:
+        self._invocation = invocation
+        self._pod: str | None = pod
+        self._has_preview = True
+
+    def find_obstacles(
+        self, steps: list[ServiceStep], services: list[Object], node_addresses: Collection[str]
+    ) -> Iterator[str]:
+        """Yields a message for each address, kept or new, that no node can announce. Raises PluginError."""
+        request: Object = {"addresses": _addresses_to_announce([it.service for it in steps if it.keeps])}
+        if names := [qualified_name(step.service) for step in steps if step.renumbers]:
+            request |= self._describe_renumbering(names, services, node_addresses)
+        if not any(request.values()):
+            return
+        rows = self._preview(request, timeout_s=None)
+        if rows is None:
+            note("warning: this daemon cannot predict whether a node can announce the addresses")
+        for row in rows or ():
+            users = ", ".join(row["services"])
+            if not row["address"]:
+                yield f"{users} would get no address: {row['why']}"
+            elif row["state"] == "blocked":
+                yield f"no node can announce {row['address']} for {users}: {row['why']}"
+
+    def _describe_renumbering(
+        self, names: list[str], services: list[Object], node_addresses: Collection[str]
+    ) -> Object:
+        """Returns the fields from which the preview predicts new addresses, or none if it cannot."""
+        reader = Reader(self._invocation)
+        namespaces = {
+            it["metadata"]["name"]: it["metadata"].get("labels", {}) for it in reader.items("namespaces")
+        }
+        if reader.items("servicegroups.purelb.io", "--all-namespaces"):
+            note("warning: cannot predict the new addresses, because the cluster has ServiceGroups")
+            return {}
+        if forbidden := ", ".join(reader.forbidden):
+            note(f"warning: cannot predict the new addresses without RBAC permissions to list {forbidden}")
+            return {}
+        return {
+            "renumbered": names,
+            "services": [{**it, "metadata": {**it["metadata"], "managedFields": None}} for it in services],
+            "namespaces": namespaces,
+            "node_addresses": list(node_addresses),
+        }
+
+    def wait(self, services: list[Object]) -> str:
+        """
+        Waits until nodes announce the addresses that the controller has assigned to some Services.
+
+        Returns:
+            Why an announcement cannot be confirmed, or an empty string if all are confirmed.
+
+        Raises:
+            PluginError: an announcement has not come.
+        """
+        addresses = _addresses_to_announce(services)
+        if not addresses:
+            return "weaveipam does not announce the addresses of its pool"
+        previous, changed_at, why = None, time.monotonic(), ""
+        deadline = changed_at + ANNOUNCEMENT_TIMEOUT_S
+        while (now := time.monotonic()) < deadline:
+            try:
+                rows = self._read_rows(addresses)
+            except PluginError as error:
+                self._pod, previous, why = None, None, str(error)
+                time.sleep(1)
+                continue
+            if rows is None:
+                return "the daemon runs without --kubernetes"
+            if rows != previous:
+                previous, changed_at = rows, time.monotonic()
+            is_settled = now >= changed_at + SETTLED_S
+            pending = [row for row in rows if not self._is_done(row, is_settled=is_settled)]
+            if not pending:
+                return next((row["why"] for row in rows if row["state"] == "idle"), "")
+            if blocked := next((row for row in pending if row["state"] == "blocked"), None):
+                why = f"no node announces {blocked['address']}: {blocked['why']}"
+                if is_settled:
+                    break
+            else:
+                why = (
+                    f"no node has announced {pending[0]['address']} within {ANNOUNCEMENT_TIMEOUT_S:g} s. "
+                    "To find out why: kubectl weaveipam check --all"
+                )
+            time.sleep(0.5)
+        raise PluginError(why)
+
+    def _is_done(self, row: Object, *, is_settled: bool) -> bool:
+        # Nodes confirm layer 2 addresses. For a BGP address they report only a failure, which takes a moment.
+        if row["state"] == "announced" and row["node"] and self._has_preview:
+            return True
+        # The preview lists the endpoints itself, whereas the election may not have read them yet.
+        if row["state"] == "idle" and self._has_preview:
+            return True
+        return is_settled and row["state"] in {"announced", "idle"}
+
+    def _read_rows(self, addresses: dict[str, list[str]]) -> list[Object] | None:
+        """Returns one row for each address, or None if the daemon has no information about Services."""
+        rows = self._preview({"addresses": addresses}, POLL_TIMEOUT_S)
+        if rows is None:
+            # COMPAT(0.7.0, running): that release shows only which node is elected.
+            document = self._ask(timeout_s=POLL_TIMEOUT_S)
+            if "--kubernetes" in document["why"]:
+                return None
+            states = {"": "announced", "NoEndpoints": "idle"}
+            rows = [{**it, "state": states.get(it["reason"], "blocked")} for it in document["addresses"]]
+        found = {row["address"]: row for row in rows}
+        wanted = (address for texts in addresses.values() for address in texts)
+        return [found.get(address, {"address": address, "state": "expected"}) for address in wanted]
+
+    def _preview(self, request: Object, timeout_s: float | None) -> list[Object] | None:
+        """Returns the result of `announcements --preview`, or None if the daemon has no preview."""
+        rows: list[Object] | None = None
+        if self._has_preview:
+            try:
+                rows = self._ask("--preview", request=request, timeout_s=timeout_s)
+            except KubectlError as error:
+                if error.returncode != EXIT_USAGE:  # COMPAT(0.7.0, running): that release lacks the option
+                    raise
+        self._has_preview = rows is not None
+        return rows
+
+    def _ask(self, *options: str, request: Object | None = None, timeout_s: float | None) -> Any:
+        self._pod = self._pod or choose_pod(self._invocation).name
+        words = *PROGRAM, "--output=json", "announcements", *options
+        command = self._invocation.in_pod(self._pod, *words, flags=("--stdin",) if request else ())
+        return read_json(command, "check the announcements", timeout_s, json.dumps(request).encode())
+
+
+def _addresses_to_announce(services: list[Object]) -> dict[str, list[str]]:
+    """Returns the addresses that the controller has told nodes to announce, for each Service that has any."""
+    addresses = {}
+    for service in services:
+        entries = json.loads(status_condition(service, "weaveipam.io/AnnounceAs").get("message", "[]"))
+        if texts := sorted({entry["address"] for entry in entries if entry["mode"] != "none"}):
+            addresses[qualified_name(service)] = texts
+    return addresses
+
+
+# weaveipam.kubectl.renumbering
 
 ASSIGNMENT_TIMEOUT_S = 30.0
 """Seconds after which a Service without a new address gets its old status back."""
+REQUEST_TIMEOUT_S = 20.0
+"""Seconds that kubectl has to read or patch a Service."""
+UNDO_TIMEOUT_S = 60.0
+"""Seconds for which the undo is retried, after a conflict with the controller or an API server error."""
+_ASSIGNMENT_METADATA = {
+    "labels": ("weaveipam.io/announced",),
+    "annotations": (
+        *("weaveipam.io/announce-as", "weaveipam.io/allocated-for", "weaveipam.io/managed"),
+        *("purelb.io/allocated-by", "purelb.io/allocated-from"),
+        *("purelb.io/pool-type", "purelb.io/skip-ipv6-dad"),
+    ),
+}
+"""The keys that the controller writes with an assignment, and by which it recognizes its own Services."""
+_OWN_PREFIX = "weaveipam.io/"
+
+
+def renumber(invocation: Invocation, service: Object, check: AnnouncementCheck) -> None:
+    """
+    Clears a Service's status, waits until nodes announce its new addresses, and prints them.
+
+    Any failure or interruption restores the status, and the process ignores signals from then on.
+
+    Raises:
+        PluginError: the Service has changed since it was read, got no address, or is not announced.
+    """
+    name = qualified_name(service)
+    try:
+        _patch_status(invocation, service, {}, {"loadBalancer": {"ingress": None}})
+        assigned = _wait_for_assignment(invocation, service)
+        unconfirmed = check.wait([assigned])
+    except PluginError as error:
+        if "(Conflict)" in str(error):
+            raise PluginError(f"{name} has changed in the meantime. Repeat the command") from None
+        raise PluginError(f"{_undo(invocation, service)}: {error}") from None
+    except BaseException:
+        note(_undo(invocation, service))
+        raise
+    print(f"{name} now has {', '.join(status_addresses(assigned))}", flush=True)
+    if unconfirmed:
+        note(f"warning: cannot confirm that clients reach {name}, because {unconfirmed}")
+
+
+def _wait_for_assignment(invocation: Invocation, service: Object) -> Object:
+    """Returns the Service once it has addresses from the controller. Raises PluginError."""
+    deadline = time.monotonic() + ASSIGNMENT_TIMEOUT_S
+    while time.monotonic() < deadline:
+        time.sleep(0.2)
+        current = call_service(invocation, "get", service)
+        condition = status_condition(current, ASSIGNED)
+        if condition.get("status") == "True":
+            return current
+        if condition.get("reason", FOREIGN_STATUS) != FOREIGN_STATUS:
+            raise PluginError(condition["message"])
+    raise PluginError("the controller does not respond")
+
+
+def _undo(invocation: Invocation, original: Object) -> str:
+    """Gives a Service its old status back, and returns a sentence about the outcome."""
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)  # a second Ctrl-C must not leave the Service down
+    name, deadline = qualified_name(original), time.monotonic() + UNDO_TIMEOUT_S
+    while True:
+        try:
+            return f"{name} {_restore_status(invocation, original)}"
+        except PluginError as error:
+            if "(NotFound)" in str(error):
+                return f"{name} was deleted in the meantime"
+            if time.monotonic() > deadline:
+                old = ", ".join(status_addresses(original))
+                return f"{name} may be down, because {old} could not be restored to its status ({error})"
+        time.sleep(0.5)
+
+
+def _restore_status(invocation: Invocation, original: Object) -> str:
+    """
+    Restores a Service's addresses and withdraws our assignment. Returns the outcome, or raises PluginError.
+
+    One patch does both, because the controller would repair either half. The controller then finds the same
+    foreign status as before, and releases the new addresses.
+    """
+    current = call_service(invocation, "get", original)
+    if current["metadata"]["uid"] != original["metadata"]["uid"] or current["spec"]["type"] != "LoadBalancer":
+        return "was replaced in the meantime"
+    if current["status"] == original["status"]:
+        return "is unchanged"
+    metadata: Object = {
+        field: {key: original["metadata"].get(field, {}).get(key) for key in keys}
+        for field, keys in _ASSIGNMENT_METADATA.items()
+    }
+    finalizers = current["metadata"].get("finalizers", ())
+    metadata["finalizers"] = [name for name in finalizers if not name.startswith(_OWN_PREFIX)]
+    others = [it for it in current["status"].get("conditions", ()) if not it["type"].startswith(_OWN_PREFIX)]
+    status = {**original["status"], "conditions": [*others, status_condition(original, ASSIGNED)]}
+    _patch_status(invocation, current, metadata, status)
+    return "was not taken over, so its old status is restored"
+
+
+def _patch_status(invocation: Invocation, service: Object, metadata: Object, status: Object) -> None:
+    """Merges changes into a Service's metadata and status. Raises PluginError if the Service has changed."""
+    metadata = {**metadata, "resourceVersion": service["metadata"]["resourceVersion"]}
+    patch = json.dumps({"metadata": metadata, "status": status})
+    call_service(invocation, "patch", service, "--subresource=status", "--type=merge", f"--patch={patch}")
+
+
+def call_service(invocation: Invocation, verb: str, service: Object, *flags: str) -> Object:
+    """Runs a kubectl command on a Service, and returns the resulting object. Raises PluginError."""
+    namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
+    command = invocation.kubectl(verb, "service", name, f"--namespace={namespace}", "-ojson", *flags)
+    return dict(read_json(command, f"{verb} Service {namespace}/{name}", REQUEST_TIMEOUT_S))
+
+
+# weaveipam.kubectl.take_over
+
 _HOW_TO_STOP = {
     "ServiceLB": "Restart all K3s servers with --disable=servicelb",
     "kube-vip": "Set svc_enable=false in its manifest",
@@ -1254,14 +1533,18 @@ def take_over(invocation: Invocation) -> int:
     options, cluster = _parse_take_over(invocation), Cluster(Reader(invocation))
     settings = _read_config_map(invocation, "weaveipam-services", "confirm that Services are enabled")
     addresses = {entry["address"] for node in cluster.nodes for entry in node["status"].get("addresses", ())}
+    pod = choose_pod(invocation).name
+    check = AnnouncementCheck(invocation, pod)
     planner = TakeOverPlanner(
-        _read_service_pools(invocation), served_classes(settings), addresses, options.renumber
+        _read_service_pools(invocation, pod), served_classes(settings), addresses, options.renumber
     )
     services = [
         it for it in list_objects(invocation, "/api/v1/services") if it["spec"]["type"] == "LoadBalancer"
     ]
     steps = [planner.plan(service) for service in _select_services(services, options.names, planner.classes)]
     obstacles = [*planner.find_conflicts(steps), *planner.find_shortages(steps, services)]
+    if not obstacles:  # otherwise the prediction would repeat them for each Service
+        obstacles += check.find_obstacles(steps, services, addresses)
     for step in steps:
         line = f"{qualified_name(step.service)} {step.text}"
         if step.is_blocked:
@@ -1279,8 +1562,7 @@ def take_over(invocation: Invocation) -> int:
     if options.dry_run:
         note("this was a dry run, so nothing was changed")
         return 0
-    for step in steps:
-        _apply_step(invocation, step)
+    _apply_steps(invocation, steps, check)
     return 0
 
 
@@ -1288,7 +1570,8 @@ def _parse_take_over(invocation: Invocation) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         "kubectl weaveipam take-over",
         description="Take over the LoadBalancer Services of K3s's ServiceLB or kube-vip: replace node IPs "
-        "with addresses from a pool, and remove the old finalizers. It is safe to repeat the command.",
+        "with addresses from a pool, and remove the old finalizers. If no node announces a new address, "
+        "its Service gets the old one back. It is safe to repeat the command.",
         allow_abbrev=False,
     )
     parser.add_argument("names", nargs="*", metavar="NAMESPACE/NAME", help="default: all Services")
@@ -1301,9 +1584,9 @@ def _read_config_map(invocation: Invocation, name: str, purpose: str) -> dict[st
     return dict(read_json(invocation.kubectl("get", "configmap", name, "-ojson"), purpose).get("data", {}))
 
 
-def _read_service_pools(invocation: Invocation) -> list[Object]:
+def _read_service_pools(invocation: Invocation, pod: str) -> list[Object]:
     """Returns the pools for Services, including the pool for the ranges of service groups."""
-    command = invocation.in_pod(choose_pod(invocation).name, *PROGRAM, "--output=json", "pools")
+    command = invocation.in_pod(pod, *PROGRAM, "--output=json", "pools")
     return [
         pool
         for pool in read_json(command, "list the pools")
@@ -1343,50 +1626,17 @@ def _find_cluster_obstacles(invocation: Invocation, cluster: Cluster) -> Iterato
         yield f"you need RBAC permissions to read {forbidden}, which show whether another load balancer runs"
 
 
-def _apply_step(invocation: Invocation, step: ServiceStep) -> None:
-    if step.renumbers:
-        addresses = _renumber(invocation, step.service)
-        print(f"{qualified_name(step.service)} now has {', '.join(addresses)}", flush=True)
-    if finalizers := leftover_finalizers(step.service):
-        patch = json.dumps({"metadata": {"$deleteFromPrimitiveList/finalizers": finalizers}})
-        _call_service(invocation, "patch", step.service, f"--patch={patch}")
-
-
-def _renumber(invocation: Invocation, service: Object) -> list[str]:
-    """
-    Clears a Service's status, and returns the addresses that the controller then assigns.
-
-    Raises:
-        PluginError: it got no address. The status is restored, because kube-proxy serves only its addresses.
-    """
-    current = _write_ingress(invocation, service, None)
-    deadline, why = time.monotonic() + ASSIGNMENT_TIMEOUT_S, "the controller does not respond"
-    while time.monotonic() < deadline:
-        time.sleep(0.2)
-        current = _call_service(invocation, "get", service)
-        condition = status_condition(current, ASSIGNED)
-        if condition.get("status") == "True":
-            return status_addresses(current)
-        if condition.get("reason", FOREIGN_STATUS) != FOREIGN_STATUS:
-            why = condition["message"]
-            break
-    _write_ingress(invocation, current, service["status"]["loadBalancer"]["ingress"])
-    raise PluginError(f"{qualified_name(service)} got no address, so its old status is restored: {why}")
-
-
-def _write_ingress(invocation: Invocation, service: Object, ingress: list[Object] | None) -> Object:
-    """Replaces the addresses in a Service's status. Raises PluginError if the Service has changed."""
-    metadata = {"resourceVersion": service["metadata"]["resourceVersion"]}
-    patch = json.dumps({"metadata": metadata, "status": {"loadBalancer": {"ingress": ingress}}})
-    return _call_service(
-        invocation, "patch", service, "--subresource=status", "--type=merge", f"--patch={patch}"
-    )
-
-
-def _call_service(invocation: Invocation, verb: str, service: Object, *flags: str) -> Object:
-    namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
-    command = invocation.kubectl(verb, "service", name, f"--namespace={namespace}", "-ojson", *flags)
-    return dict(read_json(command, f"{verb} Service {namespace}/{name}"))
+def _apply_steps(invocation: Invocation, steps: list[ServiceStep], check: AnnouncementCheck) -> None:
+    """Takes over one Service at a time, so that a failure affects only one. Raises PluginError."""
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, signal.default_int_handler)  # a lost terminal needs the undo too
+    check.wait([step.service for step in steps if step.keeps])
+    for step in steps:
+        if step.renumbers:
+            renumber(invocation, step.service, check)
+        if finalizers := leftover_finalizers(step.service):
+            patch = json.dumps({"metadata": {"$deleteFromPrimitiveList/finalizers": finalizers}})
+            call_service(invocation, "patch", step.service, f"--patch={patch}")
 
 
 # weaveipam.kubectl.ui

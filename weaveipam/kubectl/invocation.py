@@ -140,12 +140,12 @@ def _split_option(argument: str) -> tuple[str, str | None]:
 
 
 def capture(
-    command: list[str], timeout_s: float | None = None, stderr: int | None = None
+    command: list[str], timeout_s: float | None = None, stderr: int | None = None, stdin: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
-    """Runs kubectl and captures its output. Standard input is left unread for the user's command."""
+    """Runs kubectl and captures its output. Our standard input is left unread for the user's command."""
     return subprocess.run(  # noqa: S603 - no shell is involved
         command,
-        stdin=subprocess.DEVNULL,
+        input=stdin,
         stdout=subprocess.PIPE,
         stderr=stderr,
         timeout=timeout_s,

@@ -12,11 +12,23 @@ from weaveipam.kubectl.invocation import Invocation, PluginError, capture
 from weaveipam.kubectl.preflight.reader import Object
 
 
-def read_json(command: list[str], purpose: str) -> Any:
+class KubectlError(PluginError):
+    """kubectl, or the command that it ran in a pod, has exited with the status `returncode`."""
+
+    def __init__(self, message: str, returncode: int) -> None:
+        super().__init__(message)
+        self.returncode = returncode
+
+
+def read_json(command: list[str], purpose: str, timeout_s: float | None = None, stdin: bytes = b"") -> Any:
     """Returns the decoded output of kubectl. If it fails, raises PluginError with "cannot PURPOSE"."""
-    result = capture(command, stderr=subprocess.PIPE)
+    try:
+        result = capture(command, timeout_s, subprocess.PIPE, stdin)
+    except subprocess.TimeoutExpired:
+        raise PluginError(f"cannot {purpose}: no response within {timeout_s:g} s") from None
     if result.returncode != 0:
-        raise PluginError(f"cannot {purpose}: {result.stderr.decode(errors='replace').strip()}")
+        error = result.stderr.decode(errors="replace").strip()
+        raise KubectlError(f"cannot {purpose}: {error}", result.returncode)
     return json.loads(result.stdout)
 
 

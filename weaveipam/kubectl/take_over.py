@@ -5,27 +5,20 @@ from __future__ import annotations
 import argparse
 import json
 import re
-import time
+import signal
 from collections.abc import Collection, Iterator
 
 from weaveipam.kube.service_classes import served_classes
 from weaveipam.kube.service_finalizers import leftover_finalizers
 from weaveipam.kubectl.invocation import PROGRAM, Invocation, PluginError, note
-from weaveipam.kubectl.objects import list_objects, qualified_name, read_json, status_condition
+from weaveipam.kubectl.objects import list_objects, qualified_name, read_json
 from weaveipam.kubectl.pods import choose_pod
 from weaveipam.kubectl.preflight.cluster import Cluster
 from weaveipam.kubectl.preflight.reader import Object, Reader
-from weaveipam.kubectl.take_over_plan import (
-    ASSIGNED,
-    FOREIGN_STATUS,
-    KUBE_VIP_CLASS,
-    ServiceStep,
-    TakeOverPlanner,
-    status_addresses,
-)
+from weaveipam.kubectl.renumbering import call_service, renumber
+from weaveipam.kubectl.take_over_check import AnnouncementCheck
+from weaveipam.kubectl.take_over_plan import KUBE_VIP_CLASS, ServiceStep, TakeOverPlanner
 
-ASSIGNMENT_TIMEOUT_S = 30.0
-"""Seconds after which a Service without a new address gets its old status back."""
 _HOW_TO_STOP = {
     "ServiceLB": "Restart all K3s servers with --disable=servicelb",
     "kube-vip": "Set svc_enable=false in its manifest",
@@ -39,14 +32,18 @@ def take_over(invocation: Invocation) -> int:
     options, cluster = _parse_take_over(invocation), Cluster(Reader(invocation))
     settings = _read_config_map(invocation, "weaveipam-services", "confirm that Services are enabled")
     addresses = {entry["address"] for node in cluster.nodes for entry in node["status"].get("addresses", ())}
+    pod = choose_pod(invocation).name
+    check = AnnouncementCheck(invocation, pod)
     planner = TakeOverPlanner(
-        _read_service_pools(invocation), served_classes(settings), addresses, options.renumber
+        _read_service_pools(invocation, pod), served_classes(settings), addresses, options.renumber
     )
     services = [
         it for it in list_objects(invocation, "/api/v1/services") if it["spec"]["type"] == "LoadBalancer"
     ]
     steps = [planner.plan(service) for service in _select_services(services, options.names, planner.classes)]
     obstacles = [*planner.find_conflicts(steps), *planner.find_shortages(steps, services)]
+    if not obstacles:  # otherwise the prediction would repeat them for each Service
+        obstacles += check.find_obstacles(steps, services, addresses)
     for step in steps:
         line = f"{qualified_name(step.service)} {step.text}"
         if step.is_blocked:
@@ -64,8 +61,7 @@ def take_over(invocation: Invocation) -> int:
     if options.dry_run:
         note("this was a dry run, so nothing was changed")
         return 0
-    for step in steps:
-        _apply_step(invocation, step)
+    _apply_steps(invocation, steps, check)
     return 0
 
 
@@ -73,7 +69,8 @@ def _parse_take_over(invocation: Invocation) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         "kubectl weaveipam take-over",
         description="Take over the LoadBalancer Services of K3s's ServiceLB or kube-vip: replace node IPs "
-        "with addresses from a pool, and remove the old finalizers. It is safe to repeat the command.",
+        "with addresses from a pool, and remove the old finalizers. If no node announces a new address, "
+        "its Service gets the old one back. It is safe to repeat the command.",
         allow_abbrev=False,
     )
     parser.add_argument("names", nargs="*", metavar="NAMESPACE/NAME", help="default: all Services")
@@ -86,9 +83,9 @@ def _read_config_map(invocation: Invocation, name: str, purpose: str) -> dict[st
     return dict(read_json(invocation.kubectl("get", "configmap", name, "-ojson"), purpose).get("data", {}))
 
 
-def _read_service_pools(invocation: Invocation) -> list[Object]:
+def _read_service_pools(invocation: Invocation, pod: str) -> list[Object]:
     """Returns the pools for Services, including the pool for the ranges of service groups."""
-    command = invocation.in_pod(choose_pod(invocation).name, *PROGRAM, "--output=json", "pools")
+    command = invocation.in_pod(pod, *PROGRAM, "--output=json", "pools")
     return [
         pool
         for pool in read_json(command, "list the pools")
@@ -128,47 +125,14 @@ def _find_cluster_obstacles(invocation: Invocation, cluster: Cluster) -> Iterato
         yield f"you need RBAC permissions to read {forbidden}, which show whether another load balancer runs"
 
 
-def _apply_step(invocation: Invocation, step: ServiceStep) -> None:
-    if step.renumbers:
-        addresses = _renumber(invocation, step.service)
-        print(f"{qualified_name(step.service)} now has {', '.join(addresses)}", flush=True)
-    if finalizers := leftover_finalizers(step.service):
-        patch = json.dumps({"metadata": {"$deleteFromPrimitiveList/finalizers": finalizers}})
-        _call_service(invocation, "patch", step.service, f"--patch={patch}")
-
-
-def _renumber(invocation: Invocation, service: Object) -> list[str]:
-    """
-    Clears a Service's status, and returns the addresses that the controller then assigns.
-
-    Raises:
-        PluginError: it got no address. The status is restored, because kube-proxy serves only its addresses.
-    """
-    current = _write_ingress(invocation, service, None)
-    deadline, why = time.monotonic() + ASSIGNMENT_TIMEOUT_S, "the controller does not respond"
-    while time.monotonic() < deadline:
-        time.sleep(0.2)
-        current = _call_service(invocation, "get", service)
-        condition = status_condition(current, ASSIGNED)
-        if condition.get("status") == "True":
-            return status_addresses(current)
-        if condition.get("reason", FOREIGN_STATUS) != FOREIGN_STATUS:
-            why = condition["message"]
-            break
-    _write_ingress(invocation, current, service["status"]["loadBalancer"]["ingress"])
-    raise PluginError(f"{qualified_name(service)} got no address, so its old status is restored: {why}")
-
-
-def _write_ingress(invocation: Invocation, service: Object, ingress: list[Object] | None) -> Object:
-    """Replaces the addresses in a Service's status. Raises PluginError if the Service has changed."""
-    metadata = {"resourceVersion": service["metadata"]["resourceVersion"]}
-    patch = json.dumps({"metadata": metadata, "status": {"loadBalancer": {"ingress": ingress}}})
-    return _call_service(
-        invocation, "patch", service, "--subresource=status", "--type=merge", f"--patch={patch}"
-    )
-
-
-def _call_service(invocation: Invocation, verb: str, service: Object, *flags: str) -> Object:
-    namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
-    command = invocation.kubectl(verb, "service", name, f"--namespace={namespace}", "-ojson", *flags)
-    return dict(read_json(command, f"{verb} Service {namespace}/{name}"))
+def _apply_steps(invocation: Invocation, steps: list[ServiceStep], check: AnnouncementCheck) -> None:
+    """Takes over one Service at a time, so that a failure affects only one. Raises PluginError."""
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, signal.default_int_handler)  # a lost terminal needs the undo too
+    check.wait([step.service for step in steps if step.keeps])
+    for step in steps:
+        if step.renumbers:
+            renumber(invocation, step.service, check)
+        if finalizers := leftover_finalizers(step.service):
+            patch = json.dumps({"metadata": {"$deleteFromPrimitiveList/finalizers": finalizers}})
+            call_service(invocation, "patch", step.service, f"--patch={patch}")

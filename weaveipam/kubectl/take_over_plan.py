@@ -30,6 +30,8 @@ class ServiceStep(NamedTuple):
     service: Object
     text: str
     renumbers: bool = False
+    keeps: bool = False
+    """Whether the Service already has addresses from the controller."""
     is_blocked: bool = False
 
 
@@ -60,7 +62,7 @@ class TakeOverPlanner(NamedTuple):
         if condition["reason"] == "TwoControllers":
             return ServiceStep(service, f"is contested: {condition['message']}", is_blocked=True)
         if condition["reason"] != FOREIGN_STATUS:
-            return ServiceStep(service, f"keeps {shown}")
+            return ServiceStep(service, f"keeps {shown}", keeps=True)
         if obstacle := self._find_obstacle(service, shown):
             return ServiceStep(service, obstacle, is_blocked=True)
         return ServiceStep(service, f"gets a new address in place of {shown}", renumbers=True)

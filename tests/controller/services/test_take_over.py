@@ -108,7 +108,9 @@ async def test_the_command_of_the_guide(any_kubeconfig: Path, daemon: Daemon, tm
         assert [NODE] == addresses_of(await cluster.waits("traefik", FOREIGN_STATUS))
 
         await cluster.change(SERVICES, "traefik", metadata={"labels": {"a": "b"}})
-        assert "old/traefik now has 192.0.2.10" in await run(command)
+        output = await run(f"{command.strip()} 2>&1")
+        assert "old/traefik now has 192.0.2.10" in output
+        assert "reach old/traefik, because the daemon runs without --kubernetes" in output
         assert "old/traefik keeps 192.0.2.10\nold/vip keeps 192.0.2.9\n" == await run(command)
         for item in await cluster.items(SERVICES):
             assert ["example.com/backup"] == item["metadata"]["finalizers"]

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from weaveipam.cli.common import Failure, Refused, ask, note
 from weaveipam.cli.output import Table
+from weaveipam.client.documents import Document
 from weaveipam.client.responses import AnnouncementPreview
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.wording import listed
+
+if TYPE_CHECKING:
+    from weaveipam.controller.services.assignment import ServicePlan
 
 COLUMNS = "address services speaker? node state why"
 STALLED_S = 120.0
@@ -56,13 +60,11 @@ def find_announcers(
     pools: Iterable[Mapping[str, Any]], speakers: Mapping[str, str], *, wait: bool
 ) -> Announcers:
     """Returns the prediction for these pool definitions. With `wait`, first waits until it has come true."""
-    tables = [{key: value for key, value in table.items() if key in _ELECTION_KEYS} for table in pools]
+    tables = list(pools)
     fewest, deadline = None, 0.0
     while True:
         try:
-            found = Announcers(
-                ask("POST", "/v1/announcements/preview", {"pools": tables, "speakers": speakers})
-            )
+            found = Announcers(_ask_preview(tables, speakers=speakers))
         except Refused as refused:
             return Announcers([], refused.detail, refused.reason == Reason.NOT_READY)
         pending = len(found.addresses("expected"))
@@ -74,3 +76,53 @@ def find_announcers(
         if time.monotonic() >= deadline:
             return found
         time.sleep(POLL_S)
+
+
+def preview_take_over(request: Document) -> list[AnnouncementPreview] | None:
+    """
+    Returns the prediction for `kubectl weaveipam take-over`, or None if the daemon knows of no Services.
+
+    `addresses` in the request has the addresses of some Services, by name. The optional `renumbered` lists
+    Services whose addresses are predicted first. A Service that would get none has a row without an address.
+    The plugin can be of another release, so the request and the rows must stay compatible.
+    """
+    pools = [pool["definition"] for pool in ask("GET", "/v1/pools")]
+    pools = [pool for pool in pools if pool.get("services")]
+    addresses = dict(request["addresses"])
+    unassigned: list[AnnouncementPreview] = []
+    for name, plan in _predict_renumbering(request, pools):
+        if plan.wait is None:
+            addresses[name] = [ip.address for ip in plan.addresses]
+            continue
+        why = plan.wait.message
+        unassigned.append(
+            {"address": "", "services": [name], "speaker": None, "node": None, "state": "blocked", "why": why}
+        )
+    try:
+        return [*unassigned, *_ask_preview(pools, speakers={}, addresses=addresses)]
+    except Refused as refused:
+        if refused.reason != Reason.NOT_FOUND:
+            raise
+        return None
+
+
+def _predict_renumbering(request: Document, pools: Iterable[Document]) -> Iterable[tuple[str, ServicePlan]]:
+    if not request.get("renumbered"):
+        return ()
+    from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
+    from weaveipam.controller.services.prediction import predict_plans  # noqa: PLC0415 - slow to import
+
+    on_interfaces = (text for member in ask("GET", "/v1/members") for text in member["interface_addresses"])
+    return predict_plans(
+        request["renumbered"],
+        request["services"],
+        map(parse_pool, pools),
+        request["namespaces"],
+        [*request["node_addresses"], *on_interfaces],
+        ask("GET", "/v1/announcements")["in_use"],
+    )
+
+
+def _ask_preview(pools: Iterable[Document], **fields: object) -> list[AnnouncementPreview]:
+    tables = [{key: value for key, value in table.items() if key in _ELECTION_KEYS} for table in pools]
+    return list(ask("POST", "/v1/announcements/preview", {"pools": tables, **fields}))

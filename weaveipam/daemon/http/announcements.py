@@ -40,8 +40,11 @@ version differs or the timeout expires.
 """
 ANNOUNCEMENTS: web.AppKey[PollAnnouncements] = web.AppKey("announcements")
 """The application key for the source of announcements. If it is unset, the daemon reports no Services."""
-Preview: TypeAlias = Callable[[Sequence[Pool], Mapping[str, str]], Awaitable[list[AnnouncementPreview]]]
-"""Predicts the announcements for some pools, given the node that announces each Service now."""
+Preview: TypeAlias = Callable[
+    [Sequence[Pool], Mapping[str, str], Mapping[str, Sequence[str]] | None],
+    Awaitable[list[AnnouncementPreview]],
+]
+"""Predicts the announcements. `daemon/kubernetes/services/preview.py` describes the arguments."""
 PREVIEW: web.AppKey[Preview | None] = web.AppKey("preview")
 _WITHOUT_KUBERNETES = "this daemon runs without --kubernetes, so it has no information about Services"
 
@@ -112,12 +115,14 @@ async def _preview(request: web.Request, _query: Fields) -> web.Response:
         document = json.loads(await request.read())
         pools = [parse_pool(dict(table)) for table in document["pools"]]
         speakers = {service: str(node) for service, node in dict(document["speakers"]).items()}
+        if (addresses := document.get("addresses")) is not None:
+            addresses = {name: [str(ip_address(it)) for it in ips] for name, ips in dict(addresses).items()}
     except (ValueError, TypeError, KeyError, RecursionError) as error:
-        raise RequestError(f"the body must have valid `pools` and `speakers`: {error}") from None
+        raise RequestError(f"the body must have valid `pools`, `speakers` and `addresses`: {error}") from None
     if (preview := request.app.get(PREVIEW)) is None:
         return await reply(Refusal(Reason.NOT_FOUND, _WITHOUT_KUBERNETES))
     try:
-        return as_json(await preview(pools, speakers))
+        return as_json(await preview(pools, speakers, addresses))
     except WeaveipamError as error:
         return await reply(Refusal(Reason.NOT_READY, f"the daemon cannot read the Services: {error}"))
 

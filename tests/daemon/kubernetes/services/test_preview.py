@@ -12,7 +12,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.node_profile import Link, NodeProfile
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
-from weaveipam.daemon.kubernetes.services.preview import Candidate, Takeover, predict
+from weaveipam.daemon.kubernetes.services.preview import Candidate, Takeover, predict, select_addresses
 
 ADDRESS = "10.0.0.200"
 CONTROL_PLANE = {name: {"is_excluded": True} for name in "ab"}
@@ -27,6 +27,7 @@ HELD = {"a": {"terms": {ADDRESS: 2}}}
         ({"candidate": {"is_adopted": True}}, "expected", "a", "stays"),
         (HELD, "expected", "a", "stays"),
         ({**HELD, "candidate": {"is_adopted": True}}, "announced", "a", "stays"),
+        ({"a": {"terms": None}, "candidate": {"is_adopted": True}}, "announced", "a", "stays"),
         ({"pool": {"announcer_selector": "edge"}}, "expected", "b", "resets"),
         ({"pool": {"announcer_selector": "other"}}, "blocked", None, "no node has the labels"),
         ({"pool": {"announcer_interfaces": ["eth9"]}}, "blocked", None, "eth9"),
@@ -57,3 +58,13 @@ def test_predictions(changes: dict[str, Any], state: str, node: str | None, why:
 
     assert (state, node) == (row["state"], row["node"])
     assert why in row["why"]
+
+
+def test_a_planned_address_replaces_the_status() -> None:
+    """The election for a planned address includes the Services that already share it, and no others."""
+    candidates = [
+        Candidate(AnnouncedService(name, [], False, []), [address], is_adopted=name != "new")
+        for name, address in {"new": "10.0.0.1", "sharing": ADDRESS, "other": "10.0.0.201"}.items()
+    ]
+    selected = select_addresses(candidates, {"new": [ADDRESS]})
+    assert [it.addresses for it in selected] == [[ADDRESS], [ADDRESS], []]

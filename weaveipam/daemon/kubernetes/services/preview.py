@@ -2,6 +2,7 @@
 Predicts which node will announce each address of the Services that another load balancer serves.
 
 The prediction is the real election, run on the nodes' current profiles as if the given pools existed.
+`import metallb` asks about the addresses that Services have, and `take-over` also about those they will get.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ class Candidate(NamedTuple):
     class_name: str = ""
     is_adopted: bool = False
     """Whether our controller already serves these addresses."""
+    recorded: Sequence[Announced] = ()
+    """The controller's entries that apply in place of the pools, which do not cover ServiceGroups."""
 
 
 class Takeover(NamedTuple):
@@ -49,7 +52,7 @@ class Takeover(NamedTuple):
     classes: Collection[str]
     """The load balancer classes that weaveipam serves. It is empty if Services are disabled."""
     labels: Mapping[str, Mapping[str, str]]
-    """The labels of each Node, if a pool selects nodes."""
+    """The labels of each Node, if a pool or a Service selects nodes."""
 
 
 async def preview(
@@ -57,8 +60,19 @@ async def preview(
     read_view: Callable[[], Awaitable[ClusterView]],
     pools: Sequence[Pool],
     speakers: Mapping[str, str],
+    addresses: Mapping[str, Sequence[str]] | None,
 ) -> list[AnnouncementPreview]:
-    """Reads the cluster, and returns the prediction for each address. Raises ApiError."""
+    """
+    Reads the cluster, and returns the prediction for each address. Raises ApiError.
+
+    Args:
+        client: The daemon's API client.
+        read_view: Returns the nodes as the election sees them.
+        pools: The pools, which need not exist yet.
+        speakers: The node from which the other load balancer announces each Service.
+        addresses: The only addresses to predict, by the Service that has them or will get them. None selects
+            the addresses in the status of every Service.
+    """
     classes: Collection[str] = ()
     with suppress(NotFoundError):
         settings = await client.get(CONFIG_MAPS, SETTINGS, client.access.namespace)
@@ -66,20 +80,38 @@ async def preview(
     candidates = [
         it["candidate"] for it in (await client.listing(SERVICES, keep=_reduce_service)).items if it
     ]
+    if addresses is not None:
+        candidates = select_addresses(candidates, addresses)
+    candidates = [it for it in candidates if it.addresses]
     if classes:
         services = await list_endpoints(client, [it.service for it in candidates])
         candidates = [it._replace(service=service) for it, service in zip(candidates, services, strict=True)]
     labels = {}
-    if any(pool.announcer_selector or pool.node_selector for pool in pools):
+    has_announcers = any(it.service.announcers for it in candidates)
+    if has_announcers or any(pool.announcer_selector or pool.node_selector for pool in pools):
         labels = {it["name"]: it["labels"] for it in (await client.listing(NODES, keep=_reduce_node)).items}
     takeover = Takeover(pools, speakers, candidates, classes, labels)
     return await asyncio.to_thread(predict, takeover, await read_view())
 
 
+def select_addresses(
+    candidates: Sequence[Candidate], addresses: Mapping[str, Sequence[str]]
+) -> list[Candidate]:
+    """Gives the named Services these addresses, and leaves the others only the ones that they share."""
+    wanted = {address for texts in addresses.values() for address in texts}
+    selected = []
+    for it in candidates:
+        shared = [address for address in it.addresses if it.is_adopted and address in wanted]
+        texts = addresses.get(it.service.name, shared)
+        is_adopted = it.is_adopted and set(texts) <= set(it.addresses)
+        selected.append(it._replace(addresses=texts, is_adopted=is_adopted, recorded=it.service.addresses))
+    return selected
+
+
 def _reduce_service(item: Object) -> Object:
     ingress = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
     addresses = parse_addresses(entry.get("ip") for entry in ingress)
-    if item["spec"].get("type") != "LoadBalancer" or not addresses:
+    if item["spec"].get("type") != "LoadBalancer":
         return {}
     is_adopted = is_announced(item) and len(announced_by(item)) == len(addresses)
     class_name = item["spec"].get("loadBalancerClass", "")
@@ -106,7 +138,9 @@ def _election_after(takeover: Takeover, view: ClusterView) -> NodeElection:
     for candidate in takeover.candidates:
         node = takeover.speakers.get(candidate.service.name)
         inherited.setdefault(node, {}).update(dict.fromkeys(candidate.addresses, YIELDING))
-    rules = PoolRules(takeover.pools)
+    rules = PoolRules(
+        takeover.pools, {entry for it in takeover.candidates for entry in it.service.announcers}
+    )
     profiles = {
         name: profile._replace(
             selectors=rules.selectors_matching(takeover.labels.get(name, {})),
@@ -136,11 +170,14 @@ def _predict_address(
             "why": why,
         }
 
-    pool = _pool_of(address, takeover.pools)
-    if pool is None:
-        return result("foreign", _NO_POOL)
-    if pool.services == "none":
-        return result("idle", f"the pool {pool.name} is not announced")
+    announced = next((entry for user in users for entry in user.recorded if entry.address == address), None)
+    if announced is None:
+        pool = _pool_of(address, takeover.pools)
+        if pool is None:
+            return result("foreign", _NO_POOL)
+        if pool.services == "none":
+            return result("idle", f"the pool {pool.name} is not announced")
+        announced = Announced(address, cast("Mode", pool.services))
     if not takeover.classes:
         return result("disabled", _DISABLED)
     if unserved := [user.class_name for user in users if user.class_name not in takeover.classes]:
@@ -148,7 +185,7 @@ def _predict_address(
     has_endpoints = any(service.endpoints for service in services)
     # An address that no node could announce would fail as soon as the Service has pods again.
     assumed = services if has_endpoints else [it._replace(endpoints=[*view.profiles, ""]) for it in services]
-    choice = election.choose(Announced(address, cast("Mode", pool.services)), assumed)
+    choice = election.choose(announced, assumed)
     if not choice.announced:
         return result("blocked", choice.why)
     if not has_endpoints:
@@ -156,7 +193,9 @@ def _predict_address(
     why = choice.why
     if speaker and choice.node:
         why = "it stays on its node" if choice.node == speaker else "it moves, which resets open connections"
-    is_held = choice.node is None or address in (view.profiles[choice.node].terms or ())
+    # A node publishes no terms if it holds too many addresses for its profile.
+    terms = view.profiles[choice.node].terms if choice.node else None
+    is_held = terms is None or address in terms
     is_ready = is_held and all(user.is_adopted for user in users)
     return result("announced" if is_ready else "expected", why, choice.node)
 

@@ -19,7 +19,7 @@ from weaveipam.controller.services.external_clients import SECRETS
 from weaveipam.controller.services.service import FINALIZER, MANAGED
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.kube.client import EVENTS
-from weaveipam.kube.service_status import SERVICES
+from weaveipam.kube.service_status import FOREIGN_STATUS, SERVICES
 
 pytestmark = pytest.mark.slow
 
@@ -187,3 +187,22 @@ async def test_changes_in_a_netbox_group(any_kubeconfig: Path, daemon: Daemon) -
         await cluster.eventually(lambda: netbox.database.all(ADDRESSES)[1]["status"] == "reserved")
         assert netbox.database.all(ADDRESSES)[0]["status"] == "active"
         assert not [event for event in await cluster.items(EVENTS) if event["type"] == "Warning"]
+
+
+async def test_a_status_restored_during_a_request(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """A request that fails after the undo of `take-over` leaves the restored status foreign."""
+    async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "undone") as cluster:
+        netbox.database.add(TENANTS, slug="shop")
+        secret = {"metadata": {"name": "netbox-client"}, "stringData": {"user-token": TOKEN}}
+        await cluster.client.create(SECRETS, secret, "undone")
+        await cluster.make(GROUPS, "default", {"netbox": {"url": netbox.url, "tenant": "shop"}})
+        await cluster.settle()
+        netbox.delay_s = 0.3
+        await cluster.service("a")
+        await cluster.until(SERVICES, "a", lambda item: MANAGED in item["metadata"].get("annotations", ()))
+
+        status = {"loadBalancer": {"ingress": [{"ip": "198.51.100.1"}]}}
+        undo = {"metadata": {"annotations": None}, "status": status}
+        await cluster.client.patch(SERVICES, "a", undo, "undone", part="status")
+
+        await cluster.waits("a", FOREIGN_STATUS)

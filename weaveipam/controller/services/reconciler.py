@@ -325,8 +325,8 @@ class ServiceReconciler:
     def _refreshed(self, service: Service) -> Service:
         """Returns the Service with our own recent patches, or the outdated one if a user has changed it."""
         latest = self._latest(service.key)
-        planned = service.spec, service.request, service.static_request
-        if latest and (latest.spec, latest.request, latest.static_request) == planned:
+        planned = service.spec, service.request, service.static_request, service.ingress
+        if latest and (latest.spec, latest.request, latest.static_request, latest.ingress) == planned:
             return latest
         return service  # writing it fails with a conflict, so the Service is planned again
 

@@ -22,7 +22,7 @@ from weaveipam.config.pools import parse_pool, parse_pools
 from weaveipam.controller.pools.spec import table_of
 from weaveipam.kube.policies import ENFORCED_BY, ENFORCER
 
-pytestmark = [needs_helm, pytest.mark.slow]
+pytestmark = [needs_helm, pytest.mark.slow, pytest.mark.computes]
 
 DEPLOY = ROOT / "deploy"
 NETBOX = f"--set=netbox.enabled=true --set-file=netbox.config={DEPLOY}/netbox/netbox.toml"

@@ -100,15 +100,7 @@ class Agent:
 
     def fails(self, *more: str) -> tuple[int, str]:
         """Exit status and standard error of a start that must fail."""
-        ran = subprocess.run(
-            self.command(*more),
-            cwd=HOME,
-            env={},
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=PATIENCE_S,
-        )
+        ran = forks.run(*self.command(*more)[len(WEAVEIPAM) :], environ={}, directory=HOME)
         return ran.returncode, ran.stderr
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:

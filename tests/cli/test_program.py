@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
+from simulations.testbeds.hosts import forks
 from weaveipam import __version__, cli
 from weaveipam.cli import foreign_package
 from weaveipam.cli.program import COMMANDS, program
@@ -145,7 +146,7 @@ def test_version_works_before_and_after_a_command(arguments: list[str]) -> None:
 )
 def test_wrong_usage_is_status_2(arguments: list[str]) -> None:
     """A usage error exits with status 2, with the reason on standard error and nothing on standard output."""
-    ran = weaveipam(*arguments)
+    ran = forks.run(*arguments, environ={}, directory=HOME)
 
     assert (2, "") == (ran.returncode, ran.stdout)
     assert ran.stderr

@@ -12,6 +12,9 @@ from pathlib import Path
 import pytest
 
 from cni.conflists import Example, NetworkKind
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.namespaces import Lab
+from simulations.testbeds.hosts.place import within
 
 pytestmark = [
     pytest.mark.slow,
@@ -22,8 +25,8 @@ pytestmark = [
 
 def weaveipam(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
     """Runs the command in a new network namespace, so that the routes and rules of this machine stay."""
-    command = ["unshare", "--net", sys.executable, "-m", "weaveipam", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    with Lab() as lab:
+        return within(lab.switch, lambda: forks.run(*arguments))
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ scans. The addresses of a deleted node are reclaimed sooner.
 _RESPONSE_TIMEOUT_S = 2.0
 """Seconds within which a pod or a Service must respond."""
 
-_PAUSE_S = 0.5
+_PAUSE_S = 1.5
 
 
 class _FinalError(Exception):

@@ -81,6 +81,7 @@ class Cluster:
         images: Path | None = None,
         *,
         with_image: bool = False,
+        image_name: str = image.NAME,
         variant: Variant | None = None,
     ) -> None:
         """
@@ -91,6 +92,7 @@ class Cluster:
             say: A callback that receives a progress message for each step.
             images: The directory with the image archives, or None for the default of `images_directory`.
             with_image: Whether to build the weaveipam image and import it into the nodes.
+            image_name: The name of that image.
             variant: The cluster's options, or None for the defaults.
 
         Raises:
@@ -104,7 +106,7 @@ class Cluster:
         archives = [self._base_images(images)]
         if with_image:
             archives.append(self.layout.directory / _WEAVEIPAM)
-            image.Image().save(archives[-1])
+            image.Image(image_name).save(archives[-1])
             say("weaveipam's image is built")
         self._record_images(archives)
         numbers = range(1, nodes_count + 1)
@@ -202,7 +204,7 @@ class Cluster:
             return ["the default service account"] if account.returncode else []
 
         try:
-            wait_until(find_absent, accept=operator.not_, timeout_s=timeout_s, pause_s=0.2)
+            wait_until(find_absent, accept=operator.not_, timeout_s=timeout_s, pause_s=1)
         except WaitTimeoutError as error:
             absent = ", ".join(error.last)
             raise CannotStartError(f"after {timeout_s:.0f} s the API server does not know {absent}") from None

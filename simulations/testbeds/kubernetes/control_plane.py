@@ -109,7 +109,7 @@ class ControlPlane:
             return False
 
         try:
-            wait_until(is_ready, timeout_s=_READY_TIMEOUT_S, pause_s=0.2)
+            wait_until(is_ready, timeout_s=_READY_TIMEOUT_S, pause_s=1)
         except WaitTimeoutError:
             message = f"the API server is not ready after {_READY_TIMEOUT_S:.0f} s:\n{self._log_tail()}"
             raise CannotStartError(message) from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import operator
 import time
 from pathlib import Path
 
@@ -10,7 +9,6 @@ import simulations
 from simulations.testbeds.kubernetes import observe
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.programs import CannotStartError
-from simulations.testbeds.waiting import WaitTimeoutError, wait_until
 
 _READY_TIMEOUT_S = 120.0
 
@@ -54,15 +52,12 @@ def wait_nodes_ready(cluster: Cluster, began: float) -> float:
     Raises:
         CannotStartError: a node was not Ready in time.
     """
-
-    def find_unready() -> list[str]:
+    left_s = max(0, began + _READY_TIMEOUT_S - time.monotonic())
+    command = ["wait", "--for=condition=Ready", "nodes", "--all", f"--timeout={left_s:.0f}s"]
+    response = cluster.control.kubectl(command)
+    elapsed_s = time.monotonic() - began
+    if response.returncode != 0:
         nodes = observe.objects(cluster, "nodes")
-        return [node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready")]
-
-    left_s = began + _READY_TIMEOUT_S - time.monotonic()
-    try:
-        wait_until(find_unready, accept=operator.not_, timeout_s=left_s, pause_s=0.2)
-    except WaitTimeoutError as error:
-        elapsed_s = time.monotonic() - began
-        raise CannotStartError(f"not Ready after {elapsed_s:.0f} s: {', '.join(error.last)}") from None
-    return time.monotonic() - began
+        names = ", ".join(node["metadata"]["name"] for node in nodes if not observe.is_true(node, "Ready"))
+        raise CannotStartError(f"not Ready after {elapsed_s:.0f} s: {names or response.stderr.strip()}")
+    return elapsed_s

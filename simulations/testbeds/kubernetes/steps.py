@@ -44,7 +44,7 @@ def until(what: str, condition: Callable[[], T], say: Say) -> T:
     """
     began = time.monotonic()
     try:  # an OSError means that a component is not responding yet
-        result = wait_until(condition, ignoring=OSError, timeout_s=WAIT_TIMEOUT_S, pause_s=0.5)
+        result = wait_until(condition, ignoring=OSError, timeout_s=WAIT_TIMEOUT_S, pause_s=1)
     except WaitTimeoutError as error:
         why = f" ({error.last})" if error.last else ""
         raise FaultError(f"not true after {WAIT_TIMEOUT_S:.0f} s: {what}{why}") from None

@@ -19,13 +19,13 @@ ROOT = Path(__file__).resolve().parents[3]
 pytestmark = [pytest.mark.cluster, pytest.mark.root, pytest.mark.usefixtures("kubernetes_machine")]
 
 
-def run(faults: str, **environ: str) -> str:
+def run(faults: str, nodes: int = 3, **environ: str) -> str:
     """The progress of a run that has each of these faults once, and holds."""
     if not (ROOT / "deploy" / "kubernetes").exists():
         pytest.skip("the manifests are not here")
     command = [sys.executable, "-m", "simulations", "kubernetes", "--seed", "1", "--faults", faults]
     done = subprocess.run(
-        [*command, "--count", str(len(faults.split(",")))],
+        [*command, f"--nodes={nodes}", "--count", str(len(faults.split(",")))],
         check=False,
         capture_output=True,
         text=True,
@@ -55,7 +55,7 @@ def test_the_programs_of_kubernetes_are_enough(tmp_path: Path) -> None:
         (tmp_path / name).symlink_to(program(name))
     own = subprocess.run(["containerd", "--version"], check=True, capture_output=True, text=True).stdout
 
-    progress = run("containerd", KUBEBUILDER_ASSETS=str(tmp_path))
+    progress = run("containerd", nodes=2, KUBEBUILDER_ASSETS=str(tmp_path))
 
     (version,) = re.findall(r"containerd (\S+) runs on every node", progress)
     assert version in own

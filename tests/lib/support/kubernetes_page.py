@@ -191,8 +191,7 @@ def user_of_new_cluster(
     remove_leftovers()
     cluster = Cluster(f"{name}-{os.getpid()}")
     try:
-        cluster.start(nodes, print)
-        cluster.load(image)
+        cluster.start(nodes, print, with_image=True, image_name=image)
         yield User(cluster, checkout)
     finally:
         cluster.stop()

@@ -19,6 +19,8 @@ from weaveipam.daemon.kubernetes.services.election_timers import FIRST_REPORT_TI
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
 from weaveipam.routing.services.loop import WAIT_S
 
+pytestmark = pytest.mark.computes
+
 SIZES = pytest.mark.parametrize("names", ["ab", "abc", "abcdefg"])
 CALM_S = 45.0
 
@@ -393,7 +395,6 @@ def test_drawn_events(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.computes
 def test_addresses_stay_on_the_node_of_the_previous_load_balancer() -> None:
     """Only the node whose speaker responds takes the addresses, even more than a profile can report."""
     segment, services = Segment("abc"), [f"s{number}" for number in range(CONFLICTS_MAX + 6)]

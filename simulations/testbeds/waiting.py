@@ -22,6 +22,8 @@ Errors: TypeAlias = type[Exception] | tuple[type[Exception], ...]
 
 TIMEOUT_S = 60.0
 """The default timeout, which is generous because the machine may be busy."""
+_PAUSE_S, _SLOW_PAUSE_S = 0.3, 1.5
+"""The longest default pauses of `wait_until`, after a quick probe and after a slow one."""
 
 
 class WaitTimeoutError(TimeoutError):
@@ -40,7 +42,7 @@ def wait_until(
     accept: Callable[[T], object] = bool,
     ignoring: Errors = (),
     timeout_s: float = TIMEOUT_S,
-    pause_s: float = 0.3,
+    pause_s: float | None = None,
     details: Callable[[], object] | None = None,
 ) -> T:
     """
@@ -52,16 +54,18 @@ def wait_until(
         accept: Returns whether a result ends the wait. By default, any truthy result does.
         ignoring: The probe's exceptions that mean "not yet".
         timeout_s: The time after which the next unsuccessful call is the last.
-        pause_s: The longest pause between two calls, and so the resolution of a measurement.
+        pause_s: The longest pause between two calls, and so the resolution of a measurement. By default,
+            a slow probe such as kubectl gets longer pauses, so that it leaves the CPU to what it waits for.
         details: Returns more text for the error message, such as a log.
 
     Raises:
         WaitTimeoutError: time ran out.
     """
     deadline = time.monotonic() + timeout_s
-    pauses = _growing_pauses(pause_s)
+    pauses = _growing_pauses(_PAUSE_S if pause_s is None else pause_s)
     last: Any
     while True:
+        began = time.monotonic()
         try:
             last = probe()
         except ignoring as error:
@@ -71,7 +75,8 @@ def wait_until(
                 return cast("T", last)
         if time.monotonic() >= deadline:
             raise _timeout_error(what or _describe(probe), timeout_s, last, details)
-        time.sleep(next(pauses))
+        rest_s = min(3 * (time.monotonic() - began), _SLOW_PAUSE_S) if pause_s is None else 0
+        time.sleep(max(next(pauses), rest_s))
 
 
 async def async_wait_until(

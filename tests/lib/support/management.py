@@ -7,13 +7,14 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
+from simulations.testbeds.hosts import forks
+from simulations.testbeds.hosts.processes import clean_environ
 from support.api_servers import KUBECTL_CACHE
 from support.loopback import own_place
 
@@ -75,15 +76,14 @@ class Replica:
             container["name"]: self._start(container["args"]) for container in template["containers"]
         }
 
-    def _start(self, arguments: list[str]) -> subprocess.Popen[bytes]:
-        command = [sys.executable, "-m", "weaveipam", *arguments, f"--socket={self._directory}/api.sock"]
+    def _start(self, arguments: list[str]) -> forks.Forked:
+        command = [*arguments, f"--socket={self._directory}/api.sock"]
         if arguments[0] == "agent":
             command.append(f"--data-dir={self._directory}")
         for name, value in self._replace.items():
             command = [word.replace(name, value) for word in command]
-        environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
-        with (self._directory / f"{arguments[0]}.log").open("ab") as log:
-            return subprocess.Popen(command, env={**environ, "KUBECONFIG": str(self._kubeconfig)}, stderr=log)
+        environ = clean_environ() | {"KUBECONFIG": str(self._kubeconfig)}
+        return forks.start(command, self._directory / f"{arguments[0]}.log", environ)
 
     def send(self, number: signal.Signals) -> None:
         """Sends a signal to all processes."""

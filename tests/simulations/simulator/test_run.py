@@ -18,6 +18,8 @@ from simulations.simulator.run import CORE, pools_of, run, run_guarded
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.world.machine import NodeError
 
+pytestmark = pytest.mark.computes
+
 StageOf = Callable[..., SimulatedStage]
 
 PLANS = (

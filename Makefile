@@ -81,8 +81,8 @@ test-all: $(if $(WHEEL),$(INSTALLED)/tests,$(VENV)/dev $(VENV)/installed) ## run
 	$(BIN)/python hatch_build.py
 	exec $(BIN)/pytest --numprocesses=logical --dist=worksteal $(SELECTED) $(ARGS)
 
-test-changed: check test ## run the checks, the quick tests, and the slow tests for your changes; BASE=COMMIT
-	@CI_BASE="$(BASE)" exec .ci/run affected
+test-changed: ## run the checks, and the tests that your changes can affect; BASE=COMMIT
+	@CI_BASE="$(BASE)" exec .ci/run check affected
 
 test-fresh: $(VENV)/installed ## run the demo and tests on a minimal Debian (needs root and debootstrap)
 	@exec $(BIN)/python -m simulations.testbeds.fresh_machine make demo test

@@ -33,7 +33,7 @@ os.environ.setdefault("GOGC", "400")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Adds the option for `make test-changed`, whose files may have no slow test."""
+    """Adds the option for runs whose selection is computed, and so can be empty."""
     parser.addoption("--allow-empty", action="store_true", help="Succeed if no test is selected.")
 
 

@@ -1,5 +1,5 @@
 """
-Prints the test files whose slow tests the changes since a commit can affect, for `make test-changed`.
+Prints the test files that the changes since a commit can affect, for `make test-changed`.
 
 Most slow tests reach the code through other processes, so imports alone would miss them. `AFFECTED` therefore
 lists the tests of each directory. The tests that import a changed module are added to those.

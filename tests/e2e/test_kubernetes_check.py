@@ -60,7 +60,7 @@ class Stage(PodCluster):
             assert 0 == ran.returncode, ran.stderr
         else:
             assert "kubectl" == program
-            Kubectl(self.kubeconfig)(f"--cache-dir={self.directory}/cache", *words)
+            Kubectl(self.kubeconfig)(*words)
 
     def expect(self, *kinds: str, words: str = "", everywhere: bool = True) -> dict[str, str]:
         """Waits until a check has exactly these kinds and some words. Returns the details by kind."""

@@ -92,9 +92,8 @@ def test_a_round_finds_the_nodes_that_pods_cannot_reach(
     before = unmonitored.daemons["a"].ask("GET", "/v1/allocations")
 
     with on_the_way(rule)(unmonitored):
-        wait_until(
-            lambda: set(nodes) == failing_for_a(unmonitored)
-        )  # earlier rounds may have used up the sources
+        # Earlier rounds may have used up the sources.
+        wait_until(lambda: set(nodes) == failing_for_a(unmonitored))
 
     assert len(before) == len(unmonitored.daemons["a"].ask("GET", "/v1/allocations"))
 

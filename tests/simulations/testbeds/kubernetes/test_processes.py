@@ -48,6 +48,7 @@ def test_programs_look_for_no_credentials(tmp_path: Path) -> None:
     assert "AWS_EC2_METADATA_DISABLED=true" in lines
     assert {line.partition("=")[0] for line in lines} <= {
         "AWS_EC2_METADATA_DISABLED",
+        "GOGC",
         "HOME",
         "KUBEBUILDER_ASSETS",
         "LANG",

@@ -50,6 +50,7 @@ def test_the_loader_is_a_library_too() -> None:
 def test_the_program_runs_with_nothing_but_the_image(tmp_path: Path) -> None:
     """In the image's root directory, `weaveipam --version` works, and iptables knows its targets."""
     archive, update, root = tmp_path / "image.tar", tmp_path / "update.tar", tmp_path / "root"
+    root.mkdir()
     image = Image()
     image.save(archive)
     image.save_update(update)
@@ -58,8 +59,8 @@ def test_the_program_runs_with_nothing_but_the_image(tmp_path: Path) -> None:
         for name in names:
             layer = opened.extractfile(name)
             assert layer is not None
-            with tarfile.open(fileobj=layer) as files:
-                files.extractall(root, filter="tar")
+            # The tarfile module of Debian 12 has no extraction filters, which later releases expect.
+            subprocess.run(["tar", "--extract", f"--directory={root}"], input=layer.read(), check=True)
     answer = subprocess.run(
         ["chroot", "--userspec=65532:65532", root, f"{HOME}/bin/weaveipam", "--version"],
         check=False,

@@ -66,7 +66,8 @@ def run(repository: Path, *arguments: str, **variables: str) -> tuple[int, str, 
         timeout=120,
         check=False,
     )
-    return ran.returncode, ran.stdout, [line.strip() for line in log.read_text().splitlines()]
+    targets = [line.partition("--basetemp")[0].strip() for line in log.read_text().splitlines()]
+    return ran.returncode, ran.stdout, targets
 
 
 def test_a_full_run_on_main_has_every_step_but_the_long_ones(repository: Path) -> None:

@@ -224,10 +224,9 @@ def test_without_the_package_it_says_how_to_install_it() -> None:
     assert f"{sys.executable} -m pip install 'distributed>=" in ran.stderr
 
 
+@pytest.mark.sources
 def test_requirement_is_that_of_the_extra() -> None:
     """The suggested install command specifies the same version as the project's extra."""
     project = HOME / "pyproject.toml"
-    if not project.exists():
-        pytest.skip("pyproject.toml is not here")
 
     assert [REQUIREMENT] == tomllib.loads(project.read_text())["project"]["optional-dependencies"]["dask"]

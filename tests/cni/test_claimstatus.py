@@ -59,6 +59,7 @@ async def test_claims_show_what_their_pods_got(api_server: ApiServer, allocator:
         assert (["10.32.0.1/16"], {"name": "launcher-1"}) == (got["ips"], got["ownerPod"])
         assert "True" == got["conditions"][0]["status"]
 
+        await asyncio.gather(*statuses._tasks.values())  # `resume` skips a claim whose write has not returned
         allocator.held["k"] = allocation(0x0A200002)  # written by an earlier process
         await statuses.resume()
         again = await async_wait_until(read_status, accept=lambda status: status["ips"] == ["10.32.0.2/16"])

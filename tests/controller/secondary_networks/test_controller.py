@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -80,7 +81,8 @@ async def test_addresses_of_another_ipam_are_not_assigned_again(
         await define(site.admin, crd(WHEREABOUTS_POOLS))
         await site.put("old", "192.168.7.0/24", type="whereabouts")
         await site.put("other-vlan", "192.168.7.0/24", network="blue")
-        await site.event("other-vlan", "PoolCreated")
+        # The new CRD restarts the controller, which can interrupt it between a pool and that pool's event.
+        await site.run.hasten(lambda: asyncio.to_thread(site.ranges))
         await site.rest()
         assert "nad.default.old" not in site.pools()
         assert {"default/old": "NotImported"} == await problems_of(site)

@@ -195,11 +195,8 @@ async def test_deadlines_limits_and_cancelling(lonely: Daemon) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as silent, Daemon(plan) as daemon:
         silent.bind(other)
         daemon.start()
-        await async_wait_until(daemon.socket.exists)
+        await async_wait_until(lambda: daemon.ask("GET", "/v1/status"), ignoring=(HttpError, OSError))
         async with serving(daemon, calls_max=1) as ipam:
-            await async_wait_until(
-                lambda: refusal(ipam("Lookup", subject="k")), accept=lambda error: "no daemon" not in error[2]
-            )
             waiting = ipam("Allocate", key="k")
             await async_wait_until(lambda: daemon.ask("GET", "/v1/status")["pending"] == 1)
             assert (await refusal(ipam("ListPools")))[:2] == ("UNAVAILABLE", "overloaded")

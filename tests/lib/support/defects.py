@@ -338,6 +338,15 @@ DEFECTS = (
         scenario="records-salvaged-name",
     ),
     defect(
+        "leftover-replicas-overlooked",
+        "A salvaged elector allocates a key again, although the removal will preserve its old record.",
+        Mutation(Recall._leftover_records, "tuple(records)", "()"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-salvaged-replica",
+    ),
+    defect(
         "disk-beats-newer-ttl",
         "A restored daemon keeps the TTL on its disk, although the record has a later one.",
         Mutation(apply_newest, "_state_order(replica) <= _state_order(stored)", "True"),

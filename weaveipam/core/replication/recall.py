@@ -246,9 +246,24 @@ class Recall:
             for ring, runs in local.rings.all().items():
                 yield RingRanges(ring, tuple(run.range for run in runs.owned_by(peer)))
 
+    def _leftover_records(self) -> NameList:
+        """
+        Returns the records of earlier identities that a restored or salvaged elector still has on its disk.
+
+        No other member may have them. The decision that removes those identities will preserve them, so they
+        must count now too, or a key could get a second allocation in the meantime.
+        """
+        local = self._local
+        records = (
+            record
+            for record in local.names.snapshot().names
+            if local.is_earlier(local.holder_at(record.ring, record.address.start))
+        )
+        return NameList(tuple(records))
+
     def _finish(self, lists: list[NameList] | None, now: float) -> list[Step]:
         """Reconciles the disk with a quorum's lists and ends the fetch. With None, the disk is trusted."""
-        records = None if lists is None else names_in_use(lists)
+        records = None if lists is None else names_in_use([*lists, self._leftover_records()])
         steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)
         self._is_done, self._fetch = True, None
         self._retry.stop()

@@ -58,9 +58,11 @@ class Coverage:
         Reports addresses that are still owned by a daemon that has left the cluster.
 
         The check is skipped if a grant may be unacknowledged. If the donor was unreachable when the receiver
-        left, no other daemon knew of that grant.
+        left, no other daemon knew of that grant. It is also skipped while a lost member has not been removed,
+        because that member may have received the addresses.
         """
-        if any(view.outgoing for view in observed.views.values()) or observed.gone or self._has_lost_disk:
+        unremoved = observed.gone - {peer.name for peer in self._removed}
+        if any(view.outgoing for view in observed.views.values()) or unremoved or self._has_lost_disk:
             return
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():

@@ -362,7 +362,7 @@ def test_a_scenario_holds(name: str, request: pytest.FixtureRequest) -> None:
     if name in FAILING:
         request.applymarker(pytest.mark.xfail(reason=FAILING[name], strict=True))
 
-    nodes = None if name in WITH_RECORDS else 4
+    nodes = None if name in WITH_RECORDS + WITH_REQUESTS else 4
 
     outcome = run(Plan(seed=1, scenario=name, nodes=nodes, minutes=SMALL.get(name, 0.5)))
 

@@ -30,6 +30,7 @@ from weaveipam.core.decisions import electors
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.electors import _choose
+from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.forming.seeds import Seeds
 from weaveipam.core.gossip.members import Members
@@ -141,6 +142,19 @@ DEFECTS = (
         seed=1,
         scenario="name-churn",
         minutes=0.5,
+    ),
+    defect(
+        "departed-owner-stays",
+        "A member that has left is removed only if it owns no addresses.",
+        Mutation(
+            Housekeeping.left,
+            "filter(self._has_left, members)",
+            "filter(self._has_left, set(members) - self._attendance.owners())",
+        ),
+        caught_by="coverage",
+        seed=1,
+        nodes=5,
+        scenario="leave-amid-removal",
     ),
     defect(
         "cooldown-ignored",

@@ -13,7 +13,8 @@ several consecutive checks have found the same unfinished ballot:
 
 **Removing a member that has left.** The first elector proposes the removal, and the other electors do so
 later. If a daemon rejoins with a new identity within seconds, no elector may have noticed that it left. So
-the new identity also proposes the removal, and reports its earlier identity when it requests admission.
+the new identity also proposes the removal, and reports its earlier identity when it requests admission. The
+removal also reclaims any addresses that a decision or a late grant has assigned to the member.
 
 **Replacing electors.** The first elector proposes a better set of electors if there is one. If an elector is
 unreachable or leaving, the other electors propose too, because the first elector may not know the member that
@@ -298,10 +299,8 @@ class Housekeeping:
         return left if first or self._departed_checks >= CHECKS_FOR_OTHERS else frozenset()
 
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
-        """Returns the `members` that have announced that they left the cluster, and own no addresses."""
-        left = [member for member in members if self._has_left(member)]
-        owners = self._attendance.owners() if left else ()
-        return frozenset(peer for peer in left if peer not in owners)
+        """Returns the `members` that have announced that they left the cluster."""
+        return frozenset(filter(self._has_left, members))
 
     def _has_left(self, member: Peer) -> bool:
         state = self._membership.state_of(member)
@@ -309,11 +308,11 @@ class Housekeeping:
 
     def unremoved(self, state: AcceptorState) -> frozenset[Peer]:
         """
-        Returns this daemon's previous identity if it has left and is ready to be removed.
+        Returns this daemon's previous identity if it has left and has not been removed yet.
 
         The result is a set with that one identity, or an empty set.
         """
         earlier = self.previous_identity
-        if earlier is None or earlier in state.config.former_peers or earlier in self._attendance.owners():
+        if earlier is None or earlier in state.config.former_peers:
             return frozenset()
         return frozenset((earlier,))

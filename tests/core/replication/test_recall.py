@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from support.cluster import Cluster, MakeCluster, MakePool, messages
+from support.cluster import Cluster, MakeCluster, MakePool, messages, pool
 from weaveipam.core.protocol.effects import TakeNewIdentity
 from weaveipam.core.protocol.messages.names import NameRequest
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
@@ -13,6 +13,7 @@ from weaveipam.core.protocol.records import RecordKey
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import Assigned
 from weaveipam.core.state.name_store import TOMBSTONES_MAX
 
@@ -480,3 +481,22 @@ def test_a_delayed_record_of_an_earlier_identity_gives_no_key_a_second_address(t
     remove(three, "c", "a")
 
     assert held(three, "abc") == {"vm": latest}
+
+
+@pytest.mark.slow
+def test_an_unsent_release_survives_a_decision_before_the_removal(three: Cluster) -> None:
+    """A new identity that is not an elector keeps its tombstone until the earlier identity is removed."""
+    give(three, "c", "vm")
+    three.run(2)
+    restore(three, "c", three.hosts["c"].disk)
+    three.run(1)
+    three.lose(NameRequest, of="c")
+    free(three, "c", "vm")
+    three.answer("a", ChangePool("other", None, pool("other", "10.1.0.0/24")))
+    three.run(0.2)
+    three.start("c")
+    remove(three, "c", "a")
+    three.lose()
+    three.run(5)
+
+    assert held(three, "abc") == {}

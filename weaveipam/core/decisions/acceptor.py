@@ -606,7 +606,9 @@ class Acceptor:
         names, size = self._local.names, self._settings.names_per_page
         config = self.state.config
         if not self.state.stores_names():
-            return names.clear(size)
+            # The electors may lack this daemon's releases of records that its earlier identity still owns.
+            releases = self._local.tombstones_for_earlier()
+            return [*names.clear(size), *(names.add_tombstones(releases) if releases else ())]
         has_less_space = not set(space_before) <= set(self._local.pools.name_space())
         # A scan of all records is expensive, so a large store is scanned only if it may have obsolete ones.
         is_due = names.size <= size or has_less_space or may_obsolete_records(before, config)

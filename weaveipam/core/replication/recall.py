@@ -198,11 +198,8 @@ class Recall:
 
     def _resend_tombstones(self) -> None:
         """Queues the tombstones for an earlier identity, which the previous process may not have sent."""
-        local = self._local
-        if self._is_done and any(map(local.is_earlier, local.rings.owners)):
-            for end in local.names.snapshot().ended:
-                if local.is_earlier(local.holder_at(end.ring, end.address.start)):
-                    local.allocations.queue_for_replication(end.place)
+        for end in self._local.tombstones_for_earlier() if self._is_done else ():
+            self._local.allocations.queue_for_replication(end.place)
 
     def _ask_for_page(self, elector: Peer, now: float) -> list[Step]:
         if self._fetch is None or elector not in self._fetch.awaited:

@@ -28,7 +28,7 @@ from ring.address import Family, Range, meeting, subtract, union
 from ring.changes import divide, grant, may_move_name
 from ring.ring import Peer, Ring, Run
 from weaveipam.core.protocol.codec import digest_key
-from weaveipam.core.protocol.decisions import RingRanges, differences
+from weaveipam.core.protocol.decisions import NameRecord, RingRanges, differences
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.voting import AddressUse
@@ -570,6 +570,11 @@ class LocalState:
         return peer is not None and peer.name == self.me.name and peer != self.me
 
     def _is_awaited(self, run: Run) -> bool:
+    def tombstones_for_earlier(self) -> list[NameRecord]:
+        """Returns the stored tombstones whose addresses belong to an earlier identity of this daemon."""
+        ended = self.names.snapshot().ended if any(map(self.is_earlier, self.rings.owners)) else ()
+        return [end for end in ended if self.is_earlier(self.holder_at(end.ring, end.address.start))]
+
         """Returns whether this daemon must wait for the grant of a run before using it; see `awaited`."""
         if run.author == self.me or run.owner != self.me:
             return False

@@ -131,7 +131,7 @@ def test_only_idle_admitted_members_propose() -> None:
 
 
 def test_the_first_elector_removes_members_that_left() -> None:
-    """Only the first elector removes members that have left, once they own nothing."""
+    """Only the first elector removes members that have left, even if they still own addresses."""
     gone = Peer("x", 5)
     for me in (A, B):
         desk = Desk(me, *{A, B, C, DEAD} - {me})
@@ -143,11 +143,11 @@ def test_the_first_elector_removes_members_that_left() -> None:
     desk = Desk(A, B, C)
     desk.sees(DEAD)
     desk.sees(DEAD, MemberState.LEFT)
-    assert 0 == desk.looks()
+    assert DecisionRequest(removes=frozenset((DEAD,))) == desk.it.run_check(0.0, busy=False)
 
 
 def test_a_new_identity_removes_its_earlier_one() -> None:
-    """A new identity removes its earlier identity if that has left, owns nothing and is not yet removed."""
+    """A new identity removes its earlier identity if that has left and is not yet removed."""
     desk = Desk(D, A, B, C, DEAD)
     desk.it.previous_identity = Peer("d", 1)
     assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.run_check(0.0, busy=False)
@@ -155,7 +155,7 @@ def test_a_new_identity_removes_its_earlier_one() -> None:
     desk.acceptor.save(replace(desk.acceptor.state, config=decided), 0.0)
     assert 0 == desk.looks()
     desk.it.previous_identity = DEAD
-    assert 0 == desk.looks()
+    assert DecisionRequest(removes=frozenset((DEAD,))) == desk.it.run_check(0.0, busy=False)
 
 
 def test_missing_electors_are_chosen() -> None:

@@ -2,10 +2,10 @@
 Checks that the map of address ownership stays small, however long the cluster has been running.
 
 That map is called the *ring*, and its size is its number of *runs*, which are contiguous ranges with one
-owner. Transfers between daemons fragment the ring. Idle daemons defragment it again, by giving small isolated
+owner. Transfers between daemons fragment the ring. Daemons defragment it again, by giving small isolated
 runs to the owner of the adjacent addresses. Once a cluster has been idle for long enough, the size of its
-ring must therefore depend only on its members, pools and allocations. Released names must leave the ring even
-if the cluster is never idle.
+ring must therefore depend only on its members, pools and allocations. Released names and their addresses must
+leave the ring even if the cluster is never idle.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from simulations.simulator.facts import Fact, Observed, RunStarted
+from simulations.simulator.facts import Fact, Observed, RecentUse, RunStarted
 from simulations.simulator.pools import reported_pools
 from weaveipam.core.protocol.values import NAMES, Pool, RingId
 from weaveipam.core.state.nesting import nest
@@ -69,18 +69,26 @@ class Bounded:
                 self._pools = fact.pools
             case Observed(settled=True):
                 yield from self._check_rings(fact)
-            case Observed(recent_names=int(names)):
-                yield from self._check_names(fact, names)
+            case Observed(recent=RecentUse() as recent):
+                yield from self._check_busy_rings(fact, recent)
             case _:
                 pass
 
-    def _check_names(self, observed: Observed, names: int) -> Iterator[str]:
-        """Checks the name addresses of a busy cluster. Each name can split the run of another member."""
+    def _check_busy_rings(self, observed: Observed, recent: RecentUse) -> Iterator[str]:
+        """
+        Checks the rings of a busy cluster.
+
+        Each name can split the run of another member. The names' addresses need only one run each, because
+        they stay for long enough that the free ranges between them are defragmented.
+        """
         for machine, view in observed.views.items():
-            count = sum(run.start in NAMES for runs in view.rings.values() for run in runs)
-            runs_max = 2 * (len(view.alive) + names)
-            if count > runs_max:
-                yield f"{machine} has {count} runs of names, but {names} names need at most {runs_max}"
+            counts = Counter(run.start in NAMES for runs in view.rings.values() for run in runs)
+            for kind, count, runs_max in (
+                ("names", counts[True], 2 * (len(view.alive) + recent.names)),
+                ("addresses", counts[False], 2 * len(view.alive) + recent.addresses),
+            ):
+                if count > runs_max:
+                    yield f"{machine} has {count} runs of {kind}, but recent names need at most {runs_max}"
 
     def _check_rings(self, observed: Observed) -> Iterator[str]:
         pools = reported_pools(observed.views, self._pools)

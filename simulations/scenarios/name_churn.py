@@ -1,7 +1,8 @@
 """
 Clients use ever new sticky names and cluster-wide keys, as a CI system does, and release each one soon.
 
-The daemons are never idle, and the ring must stay small nevertheless.
+Most names move to another node before their release, and take their addresses along. The daemons are never
+idle, and the rings must stay small nevertheless.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections import deque
 from random import Random
 from typing import TYPE_CHECKING
 
+from simulations.simulator.facts import RecentUse
 from simulations.simulator.workloads.cluster_keys import NameClients
 
 if TYPE_CHECKING:
@@ -22,7 +24,7 @@ MINUTES = 2.0
 POOL = "10.32.0.0/16"
 """The pool is large, so that no request has to wait for a cooldown."""
 PRESET = "lan"
-"""The default timings, because the fast scans of the preset `test` would hide fragments."""
+"""The default timings, because the short pauses of the preset `test` would hide fragments."""
 VIRTUAL = True
 """Declares that `play` sends its own requests to the nodes, which is possible only in virtual time."""
 NAMES_PER_S = 4
@@ -30,7 +32,7 @@ NAMES_PER_S = 4
 HOLD_S = 1.0
 """How long a client holds its name."""
 CLEANUP_S = 10
-"""Seconds after its release for which a name may remain in the ring."""
+"""Seconds for which a released name, or an address whose cooldown has ended, may remain in the ring."""
 
 
 def play(stage: SimulatedStage) -> None:
@@ -38,14 +40,15 @@ def play(stage: SimulatedStage) -> None:
     stage.expect_healthy_disks()
     stage.load(adds_per_s=1.0, hold_s=5.0)
     clients = NameClients(stage.clients, Random(stage.world.now))
-    released = deque([0], maxlen=CLEANUP_S + 1)
+    released = deque([0] * CLEANUP_S, maxlen=round(stage.world.allocation.cooldown_s) + CLEANUP_S + 1)
     requested = 0
     for _ in range(round(stage.seconds)):
         for _ in range(NAMES_PER_S):
-            clients.use_new_name(HOLD_S)
+            clients.use_new_name(HOLD_S, moves=requested % NAMES_PER_S > 0 and len(stage.names) > 1)
             requested += 1
             stage.run(1 / NAMES_PER_S)
         released.append(clients.released_count)
-        stage.observer.observe(recent_names=requested - released[0])
+        recent = RecentUse(names=requested - released[-CLEANUP_S - 1], addresses=requested - released[0])
+        stage.observer.observe(recent=recent)
     is_done = stage.wait(lambda: clients.released_count == requested, CLEANUP_S)
     stage.claim("every name gets an address and is released", is_done)

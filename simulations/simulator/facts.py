@@ -377,6 +377,14 @@ class View:
 
 
 @dataclass(frozen=True, slots=True)
+class RecentUse:
+    """How many names, and how many of their addresses, are in use or have only just become free."""
+
+    names: int
+    addresses: int
+
+
+@dataclass(frozen=True, slots=True)
 class Observed:
     """The state of all running daemons at one moment."""
 
@@ -397,8 +405,8 @@ class Observed:
     """
     Whether at least two daemons are running and connected, and have had time to replicate their records.
     """
-    recent_names: int | None = None
-    """How many names are in use or were just released. It is known only in a run without faults."""
+    recent: RecentUse | None = None
+    """What may still fragment the rings. It is known only in a run without faults."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ import math
 from collections.abc import Mapping, Sequence
 
 from ring.ring import Run
-from simulations.simulator.facts import Observed, View
+from simulations.simulator.facts import Observed, RecentUse, View
 from simulations.simulator.outcome import Chart, Mark
 from simulations.simulator.pools import reported_pools
 from simulations.simulator.samples import Samples
@@ -66,7 +66,7 @@ class Observer:
         settled: bool = False,
         gone: frozenset[str] = frozenset(),
         replicated: bool = False,
-        recent_names: int | None = None,
+        recent: RecentUse | None = None,
     ) -> dict[str, View]:
         """Reports the current state of all daemons to the checkers, and returns it by machine name."""
         views = self.views()
@@ -76,7 +76,7 @@ class Observer:
         self._reach = reach
         paused = frozenset(name for name, machine in self.world.machines.items() if machine.paused)
         self.world.emit(
-            Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated, recent_names)
+            Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated, recent)
         )
         if settled:
             self.samples.settle(views.values())

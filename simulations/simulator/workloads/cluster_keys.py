@@ -216,15 +216,28 @@ class NameClients:
 
     # Names that are used only once
 
-    def use_new_name(self, hold_s: float) -> None:
-        """Requests a new cluster-wide key or sticky name, and releases it `hold_s` after the response."""
-        machine, key = self._any_machine(), self._new_key()
-        if self._rng.getrandbits(1):
+    def use_new_name(self, hold_s: float, *, moves: bool) -> None:
+        """
+        Requests a new cluster-wide key or sticky name, and releases it `hold_s` after the response.
+
+        If `moves` is set, it is a sticky name that is first used on another node, as by a rescheduled pod.
+        """
+        *earlier, last = self._rng.sample(self._world.running(), 1 + moves)
+        key = self._new_key()
+        if moves or self._rng.getrandbits(1):
+            request = Allocate(key, wants=self._wants(0), sticky=True, sticky_name=key, shared=not moves)
+            keys = [key, idle_name_key(key)]
+        else:
             durable = self._rng.random() < DURABLE_CHANCE
             request, keys = Allocate(key, wants=self._wants(0), durable=durable, cluster_wide=True), [key]
-        else:
-            request = Allocate(key, wants=self._wants(0), sticky=True, sticky_name=key, shared=True)
-            keys = [key, idle_name_key(key)]
+        self._use_in_turn([*((machine, [key]) for machine in earlier), (last, keys)], request, hold_s)
+
+    def _use_in_turn(self, uses: list[tuple[Machine, list[str]]], request: Allocate, hold_s: float) -> None:
+        """Sends a request to each machine in turn, and releases that machine's keys after `hold_s`."""
+        if not uses:
+            self.released_count += 1
+            return
+        (machine, keys), *later = uses
 
         def release() -> None:
             self._world.emit(NameRequested(self._world.now, 0, machine.name, sticky_name_of(request), None))
@@ -236,7 +249,7 @@ class NameClients:
             if keys:
                 self._world.timeline.after(RETRY_S, release)
             else:
-                self.released_count += 1
+                self._use_in_turn(later, request, hold_s)
 
         self._allocate(machine, request, partial(self._world.timeline.after, hold_s, release))
 

@@ -1,234 +1,127 @@
-"""Which free islands a daemon gives away, to whom and when."""
+"""The cost of a name does not depend on how many names were released before it."""
 
 from __future__ import annotations
 
-import math
-from dataclasses import replace
-from itertools import accumulate, pairwise
-from random import Random
+from collections import Counter
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from ring.address import Family, Range
-from ring.changes import coalesce, grant
-from ring.merge import merge
-from ring.ring import Peer, Ring, Run, Token
-from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.home_ranges import HomeRanges
-from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.defragment import (
-    ISLANDS_FOUND_MAX,
-    ISLANDS_KEPT,
-    POSTPONED_PAUSES_MAX,
-    SLICES_PER_PAUSE,
-    DefragmentTimer,
-    islands,
-)
+from ring.address import Family
+from support.cluster import Cluster, pool
+from weaveipam.core.protocol.keys import idle_name_key
+from weaveipam.core.protocol.requests.allocation import Allocate, Release, Released
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.transfer.defragment import BATCH_MAX
 
-ME, YOU, SHE = Peer("me", 1), Peer("you", 1), Peer("she", 1)
-PEERS = (ME, YOU, SHE)
-SETTINGS = AllocationSettings(defragment_pause_s=10.0)
-V4 = RingId("default", Family.V4)
+NODES = "abc"
+LIMITED = {"Resting", "EndedName"}
+"""The kinds of records that have limits of their own: cooldowns and tombstones."""
 
 
-def ring_of(*parts: tuple[Peer, int]) -> Ring:
-    """A ring that begins at 0: each owner with the size of its range."""
-    runs, at = [], 0
-    for owner, size in parts:
-        runs.append(Run(at, at + size, Token(1, at), owner, owner))
-        at += size
-    return Ring.of(runs)
+def formed() -> Cluster:
+    """Three daemons with the default timings."""
+    it = Cluster()
+    it.preset = "lan"
+    it.form(NODES, pool("names", "100::/64"), pool("p", "10.0.0.0/16"))
+    it.run(30)
+    return it
 
 
-def pool(name: str, *ranges: Range, excluded: tuple[Range, ...] = ()) -> Pool:
-    """A pool with these ranges. If some addresses are excluded, it has one range."""
-    parts = tuple(PoolRange(Family.V4, part, 24, None, excluded) for part in ranges)
-    return Pool(name, "default", parts)
+def use(it: Cluster, number: int) -> None:
+    """Allocates a sticky name or a cluster-wide key."""
+    is_sticky, key = number % 2 == 0, f"job-{number}"
+    it.allocate(NODES[number % 3], key, Allocate(key, sticky=is_sticky, cluster_wide=not is_sticky))
 
 
-def daemon(ring: Ring, *pools: Pool, me: Peer = ME, taken: tuple[int, ...] = ()) -> LocalState:
-    """A daemon of a ring, with some addresses in use."""
-    local = LocalState(me, SETTINGS)
-    whole = pool("blue", Range(0, max(run.stop for run in ring)))
-    local.join_cluster(ClusterGenesis(bytes(16), (Peer("nobody", 1),), pools or (whole,)))
-    local.merge(V4, ring)
-    for address in taken:
-        local.pools.mark_used(V4, Range(address, address + 1))
-    return local
+def release(it: Cluster, number: int) -> None:
+    """Releases what `use` has allocated."""
+    key = f"job-{number}"
+    for each in (key,) if number % 2 else (key, idle_name_key(key)):
+        assert isinstance(it.answer(NODES[number % 3], Release(each)), Released)
 
 
-def given_away(local: LocalState, *there: Peer) -> list[tuple[Range, Peer | None]]:
-    """The islands with their receivers."""
-    return [
-        (island.addresses, island.receiver)
-        for island in islands(local, there or (YOU, SHE), HomeRanges(local))
-    ]
+def name_runs(it: Cluster) -> int:
+    """The size of the ring of names."""
+    return len(it.ring("a", RingId("default", Family.V6)).runs)
 
 
-def test_the_largest_islands_stay() -> None:
-    """Of islands of 1, 4, 2 and 3 addresses, those of 1 and 2 can go."""
-    ring = ring_of((ME, 1), (YOU, 1), (ME, 4), (YOU, 1), (ME, 2), (YOU, 1), (ME, 3))
-
-    assert given_away(daemon(ring)) == [(Range(0, 1), YOU), (Range(7, 9), YOU)]
-
-
-def test_the_search_of_a_fragmented_ring_stops_early() -> None:
-    """
-    The search of a fragmented ring stops early, but finds the only island with a reachable neighbour.
-
-    That island comes last in the ring.
-    """
-    ring = ring_of(*[(ME, 2), (SHE, 1)] * (3 * ISLANDS_FOUND_MAX), (ME, 1), (YOU, 1))
-
-    found = given_away(daemon(ring), YOU)
-
-    assert len(found) == ISLANDS_FOUND_MAX + 1
-    assert [part.size for part, receiver in found if receiver == YOU] == [1]
-
-
-def test_each_range_of_a_manual_pool_stays_divided() -> None:
-    """
-    Each range of a manual pool stays divided.
-
-    Otherwise one member would get all addresses of a controller's pool object.
-    """
-    ring = ring_of(*[(ME, 4), (YOU, 6)] * 3)
-    usual = pool("blue", Range(0, 9), Range(10, 19), Range(20, 29))
-
-    assert len(given_away(daemon(ring, usual))) == 1
-    assert given_away(daemon(ring, replace(usual, manual=True))) == []
-
-
-def test_the_last_free_addresses_stay() -> None:
-    """A daemon with two islands keeps both, however small they are."""
-    assert given_away(daemon(ring_of((ME, 1), (YOU, 9), (ME, 1)))) == []
-
-
-def test_ranges_in_use_stay() -> None:
-    """A range with an address that is in use or cooling is no island."""
-    ring = ring_of((ME, 9), (YOU, 1), (ME, 9), (YOU, 1), (ME, 2), (YOU, 1), (ME, 2), (YOU, 1), (ME, 2))
-    local = daemon(ring, taken=(20, 24))
-    (space,) = local.pools.spaces.values()
-    space.space.release(Range(24, 25), 0.0)
-
-    assert given_away(local) == [(Range(26, 28), YOU)]
-
-
-def test_touching_runs_are_one_island() -> None:
-    """An island reaches from one border with another owner to the next, however many runs it has."""
-    ring = ring_of((ME, 9), (YOU, 1), (ME, 9), (YOU, 1), (ME, 1), (ME, 2), (YOU, 1))
-
-    assert given_away(daemon(ring)) == [(Range(20, 23), YOU)]
-
-
-def test_excluded_addresses_are_given_away() -> None:
-    """Excluded addresses are transferred, alone or with the free addresses around them."""
-    ring = ring_of((ME, 1), (YOU, 1), (ME, 4), (YOU, 1), (ME, 3), (YOU, 1), (ME, 3))
-    blue = pool("blue", Range(0, 14), excluded=(Range(0, 1), Range(7, 8)))
-
-    assert given_away(daemon(ring, blue)) == [(Range(0, 1), YOU), (Range(7, 10), YOU)]
-
-
-def test_islands_of_each_pool_slice_stay() -> None:
-    """The only free addresses of one pool stay, though there are larger islands in another."""
-    ring = ring_of((ME, 9), (YOU, 1), (ME, 9), (YOU, 1), (ME, 1), (YOU, 1), (ME, 2))
-    pools = pool("blue", Range(0, 20), Range(21, 24)), pool("green", Range(20, 21))
-
-    assert given_away(daemon(ring, *pools)) == [(Range(22, 24), YOU)]
-
-
-def test_islands_for_any_request_stay_first() -> None:
-    """Larger islands of reserved addresses do not replace the last ones that any request can get."""
-    ring = ring_of((ME, 9), (YOU, 1), (ME, 8), (YOU, 2), (ME, 1), (YOU, 1), (ME, 2))
-    blue = Pool("blue", "default", (PoolRange(Family.V4, Range(0, 24), 24, None, (), (Range(0, 20),)),))
-
-    assert given_away(daemon(ring, blue)) == [(Range(0, 9), YOU), (Range(10, 18), YOU)]
-
-
-@pytest.mark.parametrize(
-    ("there", "receiver"), [((YOU, SHE), SHE), ((YOU,), YOU), ((ME,), None)], ids=["both", "one", "none"]
-)
-def test_the_larger_neighbour_receives_an_island(there: tuple[Peer, ...], receiver: Peer | None) -> None:
-    """An island goes to the larger of its reachable neighbours."""
-    ring = ring_of((YOU, 2), (ME, 2), (SHE, 3), (ME, 9), (YOU, 1), (ME, 9))
-
-    assert given_away(daemon(ring), *there) == [(Range(2, 4), receiver)]
-
-
-def test_an_island_without_neighbours_stays() -> None:
-    """An island without neighbours stays, because no member could join it with its own ranges."""
-    runs = [Run(start, start + 4, Token(1, 0), ME, ME) for start in (0, 8, 16)]
-    pools = pool("blue", Range(0, 4), Range(8, 12), Range(16, 20))
-
-    assert given_away(daemon(Ring.of(runs), pools)) == []
-
-
-def test_the_timer_waits_for_quiet_but_not_for_ever() -> None:
-    """The timer runs while there may be islands. Allocations postpone it, but not indefinitely."""
-    timer = DefragmentTimer(SETTINGS, Random(1))
-    timer.postpone(5.0)
-    assert timer.wake_at == math.inf
-    timer.start(100.0)
-    assert 110.0 <= timer.wake_at <= 120.0
-    timer.postpone(109.0)
-    assert 119.0 <= timer.wake_at <= 129.0
-    before = timer.wake_at
-    timer.start(110.0)
-    assert timer.wake_at == before
-    timer.postpone(195.0)
-    assert timer.wake_at == 100.0 + POSTPONED_PAUSES_MAX * SETTINGS.defragment_pause_s
-    timer.restart(200.0)
-    timer.stop()
-    assert timer.wake_at == math.inf
-
-
-parts = st.lists(st.tuples(st.sampled_from(PEERS), st.integers(1, 5), st.booleans()), min_size=2, max_size=40)
+def churn(it: Cluster, numbers: range) -> Counter[str]:
+    """Uses new names, 100 at a time, and returns the sums of the costs after every tenth."""
+    costs: Counter[str] = Counter()
+    for number in numbers:
+        use(it, number)
+        if number >= 100:
+            release(it, number - 100)
+        if number % 10 == 9:
+            costs["runs"] += name_runs(it)
+            costs["records"] += sum(key.kind not in LIMITED for key in it.hosts["a"].disk)
+            costs["bytes"] += sum(len(send.packet) for _, send in it.sent)
+            it.sent.clear()
+    return costs
 
 
 @pytest.mark.slow
-@given(parts, st.randoms(use_true_random=False))
-def test_it_ends_with_a_small_ring(made: list[tuple[Peer, int, bool]], rng: Random) -> None:
-    """Every grant leaves fewer runs. In the end, only islands that are kept or in use are left."""
-    ring = ring_of(*((owner, size) for owner, size, _ in made))
-    ends = accumulate(size for _, size, _ in made)
-    used = tuple(end - 1 for end, (_, _, taken) in zip(ends, made, strict=True) if taken)
-    whole = Range(0, max(run.stop for run in ring))
-    ring = tidied(ring, whole)
-    while True:
-        found = []
-        for peer in PEERS:
-            mine = tuple(
-                address for address in used if (run := ring.at(address)) is not None and run.owner == peer
-            )
-            local = daemon(ring, me=peer, taken=mine)
-            gifts = given_away(local, *(other for other in PEERS if other != peer))
-            found += [(peer, island, receiver) for island, receiver in gifts if receiver is not None]
-            free = sum(space.space.free_count for space in local.pools.spaces.values())
-            assert free > sum(island.size for island, _ in gifts) or not gifts, "it gives its last address"
-        if not found:
-            break
-        owner, island, receiver = rng.choice(found)
-        before = len(ring)
-        ring = tidied(merge(ring, grant(ring, island, owner, receiver)).ring, whole)
-        assert len(ring) < before
+def test_released_names_leave_the_ring_within_seconds() -> None:
+    """All released names leave the ring, but one that is used again before its return stays."""
+    it = formed()
+    before = name_runs(it)
+    for number in range(60):
+        use(it, number)
+    it.run(3)
+    full = name_runs(it)
+    assert full > before + 40
 
-    assert len(ring) <= ISLANDS_KEPT * len(PEERS) + len(used)
+    for number in range(12):
+        release(it, number)
+        use(it, number)
+    it.run(3)
+    assert name_runs(it) == full
+
+    for number in range(60):
+        release(it, number)
+    it.run(4)
+    assert name_runs(it) == before
 
 
-def tidied(ring: Ring, whole: Range) -> Ring:
-    """The ring once all owners have joined their neighbouring runs."""
-    for peer in PEERS:
-        ring = merge(ring, coalesce(ring, peer, whole)).ring
-    assert all(before.owner != after.owner for before, after in pairwise(ring))
-    return ring
+def strand_addresses(it: Cluster, count: int) -> None:
+    """Uses and releases names of a, and moves every second one to b in between."""
+    for number in range(2 * count):
+        key = f"vm-{number}"
+        for node in "ab" if number % 2 else "a":
+            it.allocate(node, key, Allocate(key, sticky=True))
+            it.answer(node, Release(key))
+        it.answer(node, Release(idle_name_key(key)))
 
 
-def test_the_pause_grows_with_very_many_pools() -> None:
-    """The pause grows with the number of pools, so that searches take a constant share of the time."""
-    timer = DefragmentTimer(SETTINGS, Random(1), lambda: 20 * SLICES_PER_PAUSE)
-    timer.start(0.0)
+@pytest.mark.slow
+@pytest.mark.parametrize("crashed", ["", "a", "b"], ids=["healthy", "neighbour down", "owner down"])
+def test_the_addresses_of_moved_names_leave_the_ring_of_a_busy_daemon(crashed: str) -> None:
+    """More than a batch of islands returns while pods keep starting, also after an outage."""
+    it, ring = formed(), RingId("default", Family.V4)
+    strand_addresses(it, BATCH_MAX + 6)
+    assert len(it.ring("c", ring).runs) > 2 * BATCH_MAX
+    if crashed:
+        it.crash(crashed)
+        it.run(45)
+        it.start(crashed)
 
-    assert 200.0 <= timer.wake_at <= 400.0
+    for number in range(15):
+        it.run(4)
+        for node in "ab":
+            it.allocate(node, f"pod-{number}")
+
+    assert len(it.ring("c", ring).runs) <= 4 * len(NODES)
+    assert name_runs(it) <= 2 * len(NODES)
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(3600)
+def test_20000_names_cost_no_more_than_2000() -> None:
+    """The ring, the store and the traffic per name stay within 1.5 times their early values."""
+    it = formed()
+    churn(it, range(1000))
+    early = churn(it, range(1000, 2000))
+    churn(it, range(2000, 19_000))
+    late = churn(it, range(19_000, 20_000))
+
+    assert all(late[cost] <= 1.5 * early[cost] for cost in early), (early, late)

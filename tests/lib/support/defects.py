@@ -56,10 +56,10 @@ from weaveipam.core.state.newest_record import apply_newest
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.rings import Rings
 from weaveipam.core.state.service_guard import ServiceGuard
+from weaveipam.core.transfer.defragment import _DelayQueue
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import take_contents
 from weaveipam.core.transfer.peer_requests import PeerRequests
-from weaveipam.core.transfer.released_names import ReleasedNames
 from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.sequential_search import SequentialSearches
 from weaveipam.core.transfer.waiting_clients import WaitingClients
@@ -136,8 +136,8 @@ DEFECTS = (
     ),
     defect(
         "released-names-stay",
-        "Only the scan of an idle daemon returns the addresses of released names.",
-        Mutation(ReleasedNames.schedule, "dict.fromkeys(places)", "{}"),
+        "Defragmentation handles only a few ranges in each pause, so it falls behind the clients.",
+        Mutation(_DelayQueue.take_batch, "BATCH_MAX", "1"),
         caught_by="bounded",
         seed=1,
         scenario="name-churn",

@@ -335,8 +335,6 @@ class NameClaims:
                     and not self._is_used(record.place)
                 ):
                     self._beyond_limit.add(record.place)
-            else:
-                self._local.changes.ended_names.append(record.place)
         elif in_flight.in_use == in_flight.replied:
             self._in_use.add(record.place)
         else:

@@ -92,6 +92,10 @@ class Outbox:
         """Returns the entry that is being sent for a place, if any."""
         return self._in_flight.get(place)
 
+    def unconcluded(self) -> list[Place]:
+        """Returns the places of the entries that no quorum has replied to yet."""
+        return [place for place, in_flight in self._in_flight.items() if not in_flight.is_concluded]
+
     def begin(self, action: NameAction, record: NameRecord) -> None:
         """Queues an entry for sending, replacing any different entry for the same place."""
         before = self._in_flight.get(record.place)

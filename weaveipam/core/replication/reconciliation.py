@@ -107,6 +107,8 @@ class Reconciliation:
         self._may_compare = may_compare
         self._progress: dict[Peer, _Progress] = {}
         self._round_at = -math.inf
+        self.compared: set[Peer] = set()
+        """The members of the replica set with which this process has compared all of its addresses."""
 
     # What to compare
 
@@ -138,6 +140,7 @@ class Reconciliation:
             or _Progress(Retry(settings.repeat_s, PAUSE_MAX * settings.repeat_s))
             for member in sorted(self._replica_set.members)
         }
+        self.compared.intersection_update(self._progress)
         for progress in self._progress.values():
             progress.needs_all = True
             progress.retry.soon(now)
@@ -172,6 +175,8 @@ class Reconciliation:
     ) -> list[Step]:
         while progress.fetch is None:
             if not progress.ranges:
+                if progress.is_comparing_all:
+                    self.compared.add(member)
                 progress.is_comparing_all = progress.needs_all
                 if not progress.needs_all:
                     progress.retry.stop()

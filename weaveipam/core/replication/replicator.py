@@ -32,6 +32,7 @@ from weaveipam.core.replication.outbox import Outbox
 from weaveipam.core.replication.recall import Recall
 from weaveipam.core.replication.reconciliation import Reconciliation
 from weaveipam.core.replication.replica_set import ReplicaSet
+from weaveipam.core.rules import RULES
 from weaveipam.core.state.allocation_table import PlaceQueue
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity
@@ -104,6 +105,21 @@ class Replicator:
         for place in gained if are_places else self._not_owned:
             if place in self._not_owned and self._local.has_received(*place):
                 self._local.allocations.queue_for_replication(place)
+
+    def needs_names(self, ring: RingId, addresses: Range) -> bool:
+        """
+        Returns whether a client waits for one of some free name addresses, or a quorum may lack its release.
+
+        Such an address must stay here, because a daemon that does not own a name confirms any release of it.
+        After a crash, only the reconciliation finds the releases that were in progress.
+        """
+        state, place = self._replica_set.state, (ring, addresses)
+        if state.config.by_majority and not RULES.is_majority(state.electors, self._reconciliation.compared):
+            return True
+        if self.names.is_ending(place) or self._local.allocations.is_queued(place):
+            return True
+        busy = (*self.names.wanted, *self._outbox.unconcluded())
+        return any(ring == name_ring and addresses.covers(name) for name_ring, name in busy)
 
     # Messages
 

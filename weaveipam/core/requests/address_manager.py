@@ -49,7 +49,7 @@ from weaveipam.core.protocol.records import Leased, PendingGrant, Record, Record
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Released
 from weaveipam.core.protocol.requests.membership import Leave, Stay
-from weaveipam.core.protocol.values import ClusterGenesis, Pool, RingId
+from weaveipam.core.protocol.values import NAMES, ClusterGenesis, Pool, RingId
 from weaveipam.core.replication.name_releases import NameReleases
 from weaveipam.core.replication.replicator import Replicator
 from weaveipam.core.requests.allocator import Allocator
@@ -61,11 +61,11 @@ from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import Advise, MembershipView, is_present, no_advice
-from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.state.sticky_names import is_name_address, name_place
 from weaveipam.core.timers import Timed, Timer
 from weaveipam.core.transfer.cordon import Cordon
+from weaveipam.core.transfer.defragment import Defragmenter
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.gateway_claims import GatewayClaims
@@ -81,7 +81,6 @@ from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
 from weaveipam.core.transfer.peer_requests import PeerRequests
 from weaveipam.core.transfer.reclaim import Reclaimer
 from weaveipam.core.transfer.refill import Refiller
-from weaveipam.core.transfer.released_names import ReleasedNames
 from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.space_query import SpaceQuery, may_satisfy
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
@@ -129,7 +128,7 @@ class AddressManager:
         self.names, recall = self.replicator.names, self.replicator.recall
         self._cluster_keys = ClusterKeys(self.local, self.waiting, self.donor, confirmation, self.names)
         self.name_releases = NameReleases(self.local, self.names)
-        self._released_names = ReleasedNames(self.local, self.donor, self._needs_name)
+        self._defragmenter = Defragmenter(membership, rng, self.local, self.donor, self._is_awaited)
         limits = NodeBlockLimits(self.local, self._claims)
         self.allocator = Allocator(
             self.local, self.waiting, self._searches, confirmation, limits, self.names, recall
@@ -202,7 +201,7 @@ class AddressManager:
         """
         Sets how many extra seconds to wait for a donor's reply because the network is slow.
 
-        Defragmentation is paused while the value is above 0.
+        Most defragmentation is paused while the value is above 0.
         """
         self._peer_requests.round_trip_s = round_trip_s
 
@@ -235,12 +234,10 @@ class AddressManager:
             if self.serving and self.readiness.admitted:
                 self._refiller.start_staggering(now)
         if affects_all or changes.gained or changes.lost or changes.freed:
-            self.donor.defragment_timer.start(now)
+            self.cordon.may_have_spare = True
         if changes.gained:
             self.replicator.follow_gains(changes.gained, now)
-        self._released_names.schedule(changes.ended_names, now)
-        if changes.allocated:
-            self.donor.defragment_timer.postpone(now)
+        self._defragmenter.follow(changes, now)
         if not self.serving:
             return []
         steps = self._claims.follow(now) if affects_all or changes.gained else []
@@ -285,8 +282,7 @@ class AddressManager:
             return [*steps, Reply(request_id, refusal)]
         steps += self.allocator.allocate(request_id, request, now)
         self.local.changes.conditions |= self.donor.home_ranges.note_request(request)
-        if self.donor.shared_ranges.note(request):
-            self.donor.defragment_timer.start(now)
+        self._defragmenter.note_request(request, now)
         return steps
 
     def release(self, request_id: int, request: Release, now: float) -> list[Step]:
@@ -464,11 +460,10 @@ class AddressManager:
         serving = (
             self.releases,
             self.replicator,
-            self._released_names,
             Timer(lambda: self._searches.refill_at, self._searches.refill_all),
             Timer(lambda: local.coalesce_at, local.coalesce),
             self._claims,
-            Timer(lambda: donor.defragment_timer.wake_at, self._defragment),
+            Timer(lambda: self._defragmenter.wake_at, self._defragment),
             Timer(lambda: self.cordon.wake_at, lambda now: self.cordon.wake(now, busy=self._is_busy)),
             self.rollback,
             self.reclaimer,
@@ -504,10 +499,17 @@ class AddressManager:
         holder = self.allocator.shortage.holder_of_name(query.pool_slice.ring, query.within)
         return holder is not None and holder != self.local.me and not is_present(holder, self._membership)
 
-    def _needs_name(self, place: Place) -> bool:
-        """Returns whether a client waits for a name or for its release, or a leave will transfer it."""
-        return self.leaver.leaving or self.names.is_wanted(place) or self.names.is_ending(place)
+    def _is_awaited(self, ring: RingId, addresses: Range) -> bool:
+        """Returns whether a request may be about to use free addresses, or their release is unreplicated."""
+        if addresses.start in NAMES:
+            return self.replicator.needs_names(ring, addresses)
+        # A request for several addresses may already have fetched some of them.
+        wants = (want for client in self.waiting for want in client.request.wants)
+        return any(addresses.meet(part) for want in wants for part in want.within)
 
     def _defragment(self, now: float) -> list[Step]:
-        is_network_slow = self._peer_requests.round_trip_s > 0
-        return self.donor.defragment(now, busy=self._is_busy or is_network_slow or self.local.cordons.here)
+        return self._defragmenter.wake(
+            now,
+            is_leaving=self.leaver.leaving or self.local.cordons.here,
+            is_network_slow=self._peer_requests.round_trip_s > 0,
+        )

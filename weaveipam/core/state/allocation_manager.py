@@ -238,7 +238,7 @@ class AllocationManager:
         steps: list[Step] = []
         released: list[Allocation] = []
         for allocation in allocations:
-            local.changes.freed = True
+            local.changes.freed += allocation.ranges
             is_sticky = allocation.name and not (allocation.is_idle or allocation.cluster_wide)
             if is_sticky and keeps_names and not local.foreign.includes(allocation):
                 idle_allocation = local.with_timestamp(allocation.as_idle(), now)

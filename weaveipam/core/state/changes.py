@@ -22,12 +22,10 @@ class Changes:
     """Addresses that this daemon has newly come to own, or whose grant has arrived."""
     allocated: dict[PoolSlice, None] = field(default_factory=dict)
     """The pool slices from which addresses were allocated to clients."""
-    ended_names: list[tuple[RingId, Range]] = field(default_factory=list)
-    """The name addresses whose tombstones a quorum has stored."""
-    lost: bool = False
-    """Whether this daemon has lost the ownership of any addresses to other daemons."""
-    freed: bool = False
-    """Whether any allocation or cooldown has ended."""
+    lost: list[tuple[RingId, Range]] = field(default_factory=list)
+    """Addresses whose ownership this daemon has lost to other daemons."""
+    freed: list[tuple[RingId, Range]] = field(default_factory=list)
+    """Addresses whose allocation, loan or cooldown has ended."""
     confirmed: bool = False
     """Whether an owner or an elector has sent a response that a local client may be waiting for."""
     pools: bool = False
@@ -36,5 +34,5 @@ class Changes:
     """Whether anything else has changed that affects allocation or refills, such as the node's labels."""
 
     def __bool__(self) -> bool:
-        ranges = self.gained or self.allocated or self.ended_names or self.lost or self.freed
+        ranges = self.gained or self.allocated or self.lost or self.freed
         return bool(ranges or self.confirmed or self.pools or self.conditions)

@@ -11,7 +11,7 @@ There are two sources of home ranges:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from functools import lru_cache
 
 from ring.address import Family, Range, meeting, union
@@ -25,7 +25,6 @@ HOST_LABEL = "kubernetes.io/hostname"
 """The label that identifies a single node."""
 REQUESTED_MAX = 256
 """The most requested ranges to remember. The oldest entry is dropped first."""
-_EVERYTHING = Range(0, Family.V6.size)
 
 
 @lru_cache(1 << 14)
@@ -104,12 +103,6 @@ class HomeRanges:
         if ranges is None:
             ranges = self._cache[pool_slice] = self._find(pool_slice)
         return ranges
-
-    def inside(self, ring: RingId, ranges: Iterable[Range] = (_EVERYTHING,)) -> list[Range]:
-        """Returns the home ranges of all pool slices that overlap the given ranges of a ring."""
-        areas = (self._local.pools.areas_in(ring, addresses) for addresses in ranges)
-        slices = dict.fromkeys(pool_slice for slice_areas in areas for pool_slice, _ in slice_areas)
-        return [part for pool_slice in slices for part in self.of(pool_slice)]
 
     def is_for_other_node(self, pool: str) -> bool:
         """Returns whether a pool's node selector restricts it to a single node other than this one."""

@@ -262,7 +262,7 @@ class LocalState:
         ]
         if not ended:
             return []
-        self.changes.freed = True
+        self.changes.freed += ((pool_slice.ring, addresses) for pool_slice, addresses in ended)
         return [self._reuse_order.note(self.pools, ended)]
 
     def record_cooldowns(self) -> Persist | None:
@@ -336,6 +336,7 @@ class LocalState:
             return []
         for lent in ended:
             self.start_cooldown(lent.loan.ring, lent.loan.range, now, include_untracked=True)
+            self.changes.freed.append((lent.loan.ring, lent.loan.range))
         return [Persist((), tuple(lent.record_key for lent in ended), Durability.PROCESS)]
 
     # Decisions
@@ -491,7 +492,7 @@ class LocalState:
         # A restored disk may not know that it gave addresses away, which are now being granted back.
         returning = subtract(awaited, change.gained) if awaited else ()
         for lost in (*change.lost, *returning):
-            self.changes.lost = True
+            self.changes.lost.append((ring, lost))
             for owned in subtract([lost], self.awaited(before.within(lost))):
                 self.pools.lose(ring, owned)
             for allocation in self.allocations.within(ring, lost):
@@ -523,7 +524,7 @@ class LocalState:
         """
         delta = grant(self.rings[ring], addresses, self.me, receiver)
         self.pools.lose(ring, addresses)
-        self.changes.lost = True
+        self.changes.lost.append((ring, addresses))
         return self.rings.merge(ring, delta)
 
     def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
@@ -569,12 +570,12 @@ class LocalState:
         """Returns whether a peer is an earlier identity of this daemon: same name, different incarnation."""
         return peer is not None and peer.name == self.me.name and peer != self.me
 
-    def _is_awaited(self, run: Run) -> bool:
     def tombstones_for_earlier(self) -> list[NameRecord]:
         """Returns the stored tombstones whose addresses belong to an earlier identity of this daemon."""
         ended = self.names.snapshot().ended if any(map(self.is_earlier, self.rings.owners)) else ()
         return [end for end in ended if self.is_earlier(self.holder_at(end.ring, end.address.start))]
 
+    def _is_awaited(self, run: Run) -> bool:
         """Returns whether this daemon must wait for the grant of a run before using it; see `awaited`."""
         if run.author == self.me or run.owner != self.me:
             return False
@@ -615,7 +616,6 @@ class LocalState:
     def drop_allocation(self, allocation: Allocation) -> tuple[RecordKey, ...]:
         """Removes an allocation that moves to another daemon, and returns the record keys to delete."""
         self.allocations.remove(allocation, Ending.TRANSFERRED)
-        self.changes.lost = True
         for ring, addresses in allocation.ranges:
             self.pools.unmark_used(ring, addresses)
         return (Leased(allocation).record_key,)

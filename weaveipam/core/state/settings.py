@@ -75,7 +75,9 @@ class AllocationSettings:
     """How long after gaining a range a daemon merges it with its adjacent ranges."""
     defragment_pause_s: float = 5.0
     """
-    How long a daemon must be idle before it grants small, isolated ranges to the owners of adjacent ones.
+    How long a daemon waits before it grants small, isolated ranges to the owners of adjacent ones.
+
+    Ranges that clients have released wait only for `coalesce_s`.
     """
     recently_heard_s: float = 5.0
     """

@@ -66,12 +66,8 @@ class Cordon:
         """The timer for the next notices. Its pause doubles while no member accepts."""
         self._postponed = 0
         """How many times in a row waiting clients have postponed the handover."""
-        self._checked_starts = -1
-        """
-        The value of `DefragmentTimer.starts` when this daemon last found nothing to hand over.
-
-        That counter increases whenever addresses may have become free.
-        """
+        self.may_have_spare = True
+        """Whether addresses may have become free since this daemon last found nothing to hand over."""
 
     def change(self, now: float, *, cordoned: bool, may_stay: bool = False) -> list[Step]:
         """Starts or ends the cordon; see `SetCordoned`. Addresses that were handed over do not return."""
@@ -151,16 +147,15 @@ class Cordon:
         Otherwise it only reminds the owners of adjacent ranges periodically, so that they do not grant this
         daemon their spare ranges.
         """
-        starts = self._donor.defragment_timer.starts
         is_due = now >= self._notice_timer.at
         # Send notices early only if addresses may have become free, and the timer is not backing off.
-        if not is_due and (self._notice_timer.doublings or starts == self._checked_starts):
+        if not is_due and (self._notice_timer.doublings or not self.may_have_spare):
             return []
         if idle_names(self._local) or spare_ranges(self._local):
             others = min(NOTIFIED_MIN << self._notice_timer.doublings, NOTIFIED_MAX)
             self._notice_timer.again(now)
             return self._notify(others)
-        self._checked_starts, self._notice_timer.doublings = starts, 0
+        self.may_have_spare, self._notice_timer.doublings = False, 0
         if not is_due:
             return []
         self._notice_timer.at = now + self._local.cordons.repeat_s

@@ -20,8 +20,8 @@ from ring.space import largest_block
 from weaveipam.core.protocol.values import NAMES, Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import can_transfer_allocation
-from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.grant_selection import SHARE_MIN
+from weaveipam.core.transfer.islands import own_blocks
 from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
 
 FRAGMENTS_MAX = 16

@@ -1,228 +1,232 @@
 """
-Defragments the ring: an idle daemon grants small, isolated free ranges to the owners of adjacent ranges.
+Defragments the ring: a daemon grants its spare *islands* (see `islands`) to the owners of adjacent ranges.
 
-Addresses are transferred in small pieces, so the ring becomes fragmented over time. An *island* is a
-completely unused range of one owner that borders on ranges of other owners. Each owner keeps its
-`ISLANDS_KEPT` largest islands in a pool, so that it never gives up its last free address. It grants each
-other island as a whole to a reachable owner of an adjacent range.
+Addresses are transferred in small pieces, so the ring becomes fragmented over time. Every range that may have
+become an island is queued, and examined after a short delay, however busy the daemon is. The work is
+therefore proportional to the changes. The queues are only in memory, so a start queues all ranges.
 
 The process terminates, because each grant removes at least one boundary between owners, unless the receiver
 transfers its adjacent range at the same moment. That is rare, because the timing is random. In an idle
 cluster, new boundaries appear only when a daemon prefetches addresses, and a daemon that has granted islands
 does not prefetch until it has used some of its remaining addresses.
-
-Some fragmentation remains, because a daemon also keeps:
-
-- ranges with addresses in use;
-- its *home ranges*, which only its own node is likely to use, and its blocks in `per_node` pools;
-- islands whose adjacent owners are unreachable or cordoned.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
-from collections.abc import Callable, Container, Sequence
-from heapq import nlargest
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable
+from itertools import islice, takewhile
 from random import Random
-from typing import NamedTuple
 
-from ring.address import Range, meeting, union
-from ring.ring import Peer, Ring, Run
-from weaveipam.core.protocol.values import Pool, RingId
-from weaveipam.core.state.home_ranges import HomeRanges, selects_node
+from ring.address import Range
+from ring.ring import Peer
+from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.values import RingId
+from weaveipam.core.state.changes import Changes
+from weaveipam.core.state.grants import UNSOLICITED
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
-from weaveipam.core.state.settings import AllocationSettings
+from weaveipam.core.state.membership_view import MembershipView
+from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.donor import Donor
+from weaveipam.core.transfer.islands import Islands, RingRange, adjacent_runs, receiver_of
+from weaveipam.core.transfer.leave_plan import RangeBundle
+from weaveipam.core.transfer.refill import refill_below
+from weaveipam.core.transfer.shared_ranges import SharedRanges
 
-ISLANDS_KEPT = 2
-"""How many islands an owner keeps in each pool. With more, the ring would have too many ranges."""
-GRANTS_MAX = 16
-"""The most islands to grant at a time, which limits the damage if a receiver turns out to be unreachable."""
-ISLANDS_FOUND_MAX = 256
-"""
-The number of spare islands in one pool at which the scan of a ring stops.
-
-The removal of a member can leave one island for each sticky name, so there may be very many.
-"""
-POSTPONED_PAUSES_MAX = 10
-"""The longest time for which allocations can postpone a scan, as a multiple of the usual pause."""
+BATCH_MAX = 64
+"""The most ranges to examine at a time, so that a mass release does not delay clients."""
 SLICES_PER_PAUSE = 500
-"""The number of pool slices above which the pause grows proportionally, because a scan visits every slice."""
+"""The number of pool slices above which the pause before all ranges are queued grows proportionally."""
 
 
-class DefragmentTimer:
-    """Schedules the scan for islands: after a pause without allocations, or after a maximum delay."""
+class _DelayQueue:
+    """Ranges that each wait for one to two pauses, so that several of them can share a grant."""
 
-    def __init__(self, settings: AllocationSettings, rng: Random, slices: Callable[[], int] = int) -> None:
-        """Creates a stopped timer. `slices` is a function that returns the current number of pool slices."""
-        self._settings = settings
-        self._slices = slices
+    def __init__(self, pause_s: float, rng: Random) -> None:
+        self._pause_s = pause_s
         self._rng = rng
+        self._due: dict[RingRange, float] = OrderedDict()
         self.wake_at = math.inf
-        """
-        When the scan is due, in seconds on the monotonic clock, or `math.inf` if there is nothing to grant.
-        """
-        self._first_scheduled_at = -math.inf
-        """When the pending scan was first scheduled, before any postponement."""
-        self.starts = 0
-        """How often `start` has been called. It changes whenever there may be new free addresses."""
 
-    def start(self, now: float) -> None:
-        """Schedules a scan unless one is already scheduled. Call it whenever there may be new islands."""
-        self.starts += 1
+    def add(self, ranges: Iterable[RingRange], now: float) -> None:
+        """Appends the ranges that are not queued yet."""
+        for each in ranges:
+            self._due.setdefault(each, now + self._pause_s)
         if self.wake_at == math.inf:
-            self.restart(now)
+            self._schedule(now)
 
-    def postpone(self, now: float) -> None:
-        """Delays a scheduled scan. Call it after an allocation, because more addresses may be needed soon."""
-        if self.wake_at < math.inf:
-            self.wake_at = min(
-                self._random_time(now), self._first_scheduled_at + POSTPONED_PAUSES_MAX * self._pause_s()
-            )
+    def take_batch(self, now: float) -> list[RingRange]:
+        """Removes and returns the next ranges that are due, and pauses the queue."""
+        if now < self.wake_at:
+            return []
+        batch = list(takewhile(lambda each: self._due[each] <= now, islice(self._due, BATCH_MAX)))
+        for each in batch:
+            del self._due[each]
+        self._schedule(now)
+        return batch
 
-    def restart(self, now: float) -> None:
-        """Schedules the next scan after a pause."""
-        self._first_scheduled_at = now
-        self.wake_at = self._random_time(now)
-
-    def stop(self) -> None:
-        """Cancels the scheduled scan, because there is nothing to grant until the next `start`."""
+    def clear(self) -> None:
+        """Removes all ranges."""
+        self._due.clear()
         self.wake_at = math.inf
 
-    def _random_time(self, now: float) -> float:
-        """Returns a random time one to two pauses from now, so that owners do not scan simultaneously."""
-        return now + self._pause_s() * (1 + self._rng.random())
-
-    def _pause_s(self) -> float:
-        return self._settings.defragment_pause_s * max(1.0, self._slices() / SLICES_PER_PAUSE)
+    def _schedule(self, now: float) -> None:
+        self.wake_at = math.inf
+        if self._due:
+            self.wake_at = max(now, next(iter(self._due.values()))) + self._pause_s * self._rng.random()
 
 
-class Island(NamedTuple):
-    """A free range that its owner can grant to the owner of an adjacent range."""
-
-    ring: RingId
-    addresses: Range
-    receiver: Peer | None
-    """The member that should receive the island, or None if no adjacent owner is reachable."""
-
-
-def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRanges) -> list[Island]:
+class Defragmenter:
     """
-    Returns the islands that this daemon can grant, with their receivers.
+    Grants islands, and the surplus of `shared_ranges`, without being asked.
 
-    The result may be incomplete, because the scan of a ring stops early; see `ISLANDS_FOUND_MAX`.
-
-    Args:
-        local: This daemon's state.
-        reachable: The other reachable members that may receive addresses.
-        home_ranges: This node's home ranges, which it keeps.
-
-    Cost: O(n log n) in the runs of the rings and the ranges of the pool slices.
+    `is_awaited` returns whether a local request may be about to use a free range.
     """
-    spare_islands: list[Island] = []
-    for ring in local.pools.rings():
-        runs = local.rings[ring]
-        own_ranges = runs.ranges_of(local.me)
-        if not any(adjacent_runs(addresses, runs) for addresses in own_ranges):
-            continue
-        # The scan may stop early, so start with the ranges that have a receiver.
-        if len(own_ranges) > ISLANDS_FOUND_MAX:
-            own_ranges = _reachable_first(own_ranges, runs, reachable)
-        unused, by_pool = _find_unused(local, ring, own_ranges, home_ranges)
-        largest_islands = {
-            island
-            for pool, sizes in by_pool.items()
-            for *_, island in nlargest(_islands_to_keep(local, local.pools[pool]), sizes)
-        }
-        spare_islands += [
-            Island(ring, island, _receiver_of(island, runs, reachable))
-            for island in unused
-            if island not in largest_islands and adjacent_runs(island, runs)
+
+    def __init__(
+        self,
+        membership: MembershipView,
+        rng: Random,
+        local: LocalState,
+        donor: Donor,
+        is_awaited: Callable[[RingId, Range], bool],
+    ) -> None:
+        self._membership = membership
+        self._rng = rng
+        self._local = local
+        self._donor = donor
+        self._is_awaited = is_awaited
+        self._pause_s = local.settings.defragment_pause_s
+        self._islands = Islands(local, donor.home_ranges)
+        self._shared_ranges = SharedRanges(local)
+        self._released = _DelayQueue(local.settings.coalesce_s, rng)
+        """The ranges that clients have released."""
+        self._others = _DelayQueue(self._pause_s, rng)
+        """All other candidates, including the islands that could not be granted yet."""
+        self._allocated_at: dict[PoolSlice, float] = {}
+        self._queue_all_at = self._share_at = math.inf
+
+    def follow(self, changes: Changes, now: float) -> None:
+        """Queues the ranges that some changes may have turned into islands."""
+        self._allocated_at.update(dict.fromkeys(changes.allocated, now))
+        self._released.add(changes.freed, now)
+        if changes.gained or changes.lost:
+            beside = ((ring, Range(max(0, lost.start - 1), lost.stop + 1)) for ring, lost in changes.lost)
+            self._others.add((*changes.gained, *beside), now)
+        if changes.pools:
+            self._allocated_at.clear()
+        if changes.pools or changes.conditions or any(map(self._may_replace_block, changes.gained)):
+            self._queue_all_later(now)
+
+    def note_request(self, request: Allocate, now: float) -> None:
+        """Schedules the handover of any surplus in the shared ranges of a local request."""
+        if self._shared_ranges.note(request):
+            self._share_at = min(self._share_at, now + self._pause_s)
+
+    @property
+    def wake_at(self) -> float:
+        """When `wake` is next due, in seconds on the monotonic clock."""
+        return min(self._released.wake_at, self._others.wake_at, self._queue_all_at, self._share_at)
+
+    def wake(self, now: float, *, is_leaving: bool, is_network_slow: bool) -> list[Step]:
+        """
+        Sends the grants that are due.
+
+        Args:
+            now: Seconds on the monotonic clock.
+            is_leaving: Whether this daemon is leaving or cordoned, and so hands over its ranges anyway.
+            is_network_slow: Whether to grant only what clients have just released.
+        """
+        if now < self.wake_at:
+            return []
+        if is_leaving:
+            self._released.clear()
+        if is_leaving or is_network_slow:
+            self._others.clear()
+            self._queue_all_at = now + self._pause_s
+            self._share_at = max(self._share_at, self._queue_all_at)
+        if self._queue_all_at <= now:
+            self._queue_all(now)
+        steps = [*self._grant_batch(self._released, now), *self._grant_batch(self._others, now)]
+        return [*steps, *self._grant_surplus(now)] if self._share_at <= now else steps
+
+    def _may_replace_block(self, gained: RingRange) -> bool:
+        """Returns whether a range is in a `per_node` pool, where it can make this node's old block spare."""
+        pools = self._local.pools
+        areas = pools.areas_in(*gained) if pools.per_node_pools else ()
+        return any(pool_slice.pool in pools.per_node_pools for pool_slice, _ in areas)
+
+    def _queue_all_later(self, now: float) -> None:
+        pause_s = self._pause_s * max(1.0, len(self._local.pools.spaces) / SLICES_PER_PAUSE)
+        self._queue_all_at = min(self._queue_all_at, now + pause_s)
+
+    def _queue_all(self, now: float) -> None:
+        """Queues this daemon's ranges in all rings in which it borders on another owner."""
+        local = self._local
+        self._queue_all_at, self._islands = math.inf, Islands(local, self._donor.home_ranges)
+        for ring in local.pools.rings():
+            own_ranges = local.rings[ring].ranges_of(local.me)
+            if any(adjacent_runs(addresses, local.rings[ring]) for addresses in own_ranges):
+                self._others.add(((ring, addresses) for addresses in own_ranges), now)
+
+    def _grant_batch(self, queue: _DelayQueue, now: float) -> list[Step]:
+        """Examines the next ranges of a queue, and sends one grant for each receiver and ring."""
+        batch = queue.take_batch(now)
+        if not batch:
+            return []
+        spare, displaced = self._islands.rank(batch)
+        # An island is granted only if it is unchanged since it was queued. Otherwise the large ranges between
+        # short-lived allocations would keep moving.
+        changed = [island for island in spare if island not in batch]
+        postponed: list[RingRange] = []
+        grants: dict[tuple[Peer, RingId], list[RingRange]] = {}
+        granted = Counter[PoolSlice]()
+        for ring, island in (island for island in spare if island in batch):
+            receiver = receiver_of(island, self._local.rings[ring], lambda peer: self._may_receive(peer, now))
+            if (
+                receiver is None
+                or self._is_awaited(ring, island)
+                or self._is_needed(ring, island, granted, now)
+            ):
+                postponed.append((ring, island))
+                continue
+            grants.setdefault((receiver, ring), []).append((ring, island))
+            for pool_slice, piece in self._local.pools.areas_in(ring, island):
+                granted[pool_slice] += piece.size
+        self._others.add((*displaced, *changed, *postponed), now)
+        # Continue without a pause, unless that would only cycle through the islands beside a dead member.
+        if len(batch) == BATCH_MAX and (queue is self._released or len(postponed) <= BATCH_MAX // 2):
+            queue.wake_at = now
+        bundles = (RangeBundle(receiver, tuple(parts)) for (receiver, _), parts in grants.items())
+        return [step for each in bundles for step in self._donor.transfer(each, now, event="space-drifted")]
+
+    def _is_needed(self, ring: RingId, island: Range, granted: Counter[PoolSlice], now: float) -> bool:
+        """
+        Returns whether an island is part of a block in assembly, or would soon have to be fetched again.
+
+        `granted` counts the free addresses that this daemon is already about to grant.
+        """
+        for pool_slice, piece in self._local.pools.areas_in(ring, island):
+            pool_space = self._local.pools.spaces[pool_slice]
+            if pool_space.collecting is not None and pool_space.collecting.meet(piece):
+                return True
+            is_active = now < self._allocated_at.get(pool_slice, -math.inf) + self._pause_s
+            remaining = pool_space.space.free_count - granted[pool_slice] - piece.size
+            if is_active and remaining < refill_below(self._local, pool_slice):
+                return True
+        return False
+
+    def _grant_surplus(self, now: float) -> list[Step]:
+        receivers = [
+            member.peer for member in self._membership.alive() if self._may_receive(member.peer, now)
         ]
-    return spare_islands
+        self._share_at = math.inf
+        steps: list[Step] = []
+        for ring, addresses in self._shared_ranges.take_surplus() if receivers else ():
+            steps += self._donor.grant(ring, addresses, self._rng.choice(receivers), UNSOLICITED, now)
+        return steps
 
-
-def _reachable_first(
-    own_ranges: Sequence[Range], ring: Ring, reachable: Container[Peer]
-) -> tuple[Range, ...]:
-    """Sorts the ranges that border on a reachable member's run to the front."""
-    edges = {edge for run in ring if run.owner in reachable for edge in (run.start, run.stop)}
-    return tuple(sorted(own_ranges, key=lambda part: part.start not in edges and part.stop not in edges))
-
-
-def _find_unused(
-    local: LocalState, ring: RingId, own_ranges: Sequence[Range], home_ranges: HomeRanges
-) -> tuple[list[Range], dict[str, list[tuple[int, int, Range]]]]:
-    """
-    Finds the ranges in `own_ranges` that are unused, and overlap neither a home range nor this node's blocks.
-
-    Returns:
-        The ranges, and the same ranges by pool. Each entry of the latter is a tuple that sorts by size: the
-            range's free addresses in that pool, its total size, and the range itself.
-    """
-    pinned = union((*home_ranges.inside(ring, own_ranges), *own_blocks(local, ring)))
-    unused: list[Range] = []
-    by_pool: defaultdict[str, list[tuple[int, int, Range]]] = defaultdict(list)
-    for addresses in own_ranges:
-        free = None if meeting(pinned, addresses) else _free_sizes(local, ring, addresses)
-        if free is None:
-            continue
-        unused.append(addresses)
-        for pool, size in free.items():
-            by_pool[pool].append((size, addresses.size, addresses))
-        crowded = (pool for pool in free if len(by_pool[pool]) > ISLANDS_FOUND_MAX)
-        if any(
-            len(by_pool[pool]) > ISLANDS_FOUND_MAX + _islands_to_keep(local, local.pools[pool])
-            for pool in crowded
-        ):
-            break
-    return unused, by_pool
-
-
-def _islands_to_keep(local: LocalState, pool: Pool) -> int:
-    """
-    Returns how many islands of a pool to keep.
-
-    In a `per_node` pool, this node's block counts as one island. A node that such a pool does not select
-    keeps none, because it never allocates there.
-
-    In a pool with `manual` set, the limit applies once for each of the pool's ranges, so that no range
-    depends on a single member.
-    """
-    if not pool.per_node:
-        return ISLANDS_KEPT * (len(pool.ranges) if pool.manual else 1)
-    return ISLANDS_KEPT - 1 if selects_node(pool.node_selector, local.node_labels) else 0
-
-
-def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
-    """Returns this node's blocks in those `per_node` pools of a ring that select it."""
-    blocks = [
-        block_of(local.me, local.rings[ring], ranges_of(pool, ring.family), size)
-        for pool in map(local.pools.__getitem__, sorted(local.pools.per_node_pools))
-        if pool.network == ring.network and (size := block_size(pool, ring.family))
-        if selects_node(pool.node_selector, local.node_labels)
-    ]
-    return [block for block in blocks if block is not None]
-
-
-def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[str] | None:
-    """Counts a range's free, unreserved addresses by pool. Returns None if any address is not free."""
-    free: Counter[str] = Counter()
-    for pool_slice, piece in local.pools.areas_in(ring, addresses):
-        if local.pools.spaces[pool_slice].space.free_within(piece) != piece.size:
-            return None
-        free[pool_slice.pool] += 0 if pool_slice.reserved else piece.size
-    return free
-
-
-def adjacent_runs(island: Range, ring: Ring) -> list[Run]:
-    """Returns the runs directly before and after an island."""
-    adjacent = (ring.at(island.start - 1), ring.at(island.stop))
-    return [run for run in adjacent if run is not None]
-
-
-def _receiver_of(island: Range, ring: Ring, reachable: Container[Peer]) -> Peer | None:
-    """Returns the reachable owner of the larger adjacent run, which can merge both ranges, or None."""
-    runs = [(run.size, run.owner) for run in adjacent_runs(island, ring) if run.owner in reachable]
-    return max(runs)[1] if runs else None
+    def _may_receive(self, peer: Peer, now: float) -> bool:
+        return self._donor.can_receive(peer) and not self._local.cordons.has(peer, now)

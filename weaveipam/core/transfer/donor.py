@@ -11,7 +11,6 @@ A *donor* transfers addresses to another daemon by sending it a *grant*. It does
   (`state/sticky_names.py`).
 - The donor is leaving the cluster (`leave`), or its host is cordoned (`cordon`).
 - The donor has *islands*: small free ranges between the ranges of other owners (`defragment`).
-- A name was released at the donor (`released_names`).
 
 Every transfer goes through `Donor._send`, which persists the new owner before it sends the grant. So a crash
 can delay a transfer, but cannot leave an address with two owners.
@@ -48,12 +47,10 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity, is
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import combine
-from weaveipam.core.transfer.defragment import GRANTS_MAX, DefragmentTimer, islands
 from weaveipam.core.transfer.grant_contents import TransferredContents, adopt_allocation, take_contents
 from weaveipam.core.transfer.grant_selection import take_donation, take_home_range
 from weaveipam.core.transfer.leave_plan import RangeBundle
 from weaveipam.core.transfer.peer_requests import PeerMessage
-from weaveipam.core.transfer.shared_ranges import SharedRanges
 
 
 class Donor:
@@ -68,10 +65,8 @@ class Donor:
         self._membership = membership
         self._rng = rng
         self._local = local
-        self.defragment_timer = DefragmentTimer(local.settings, rng, lambda: len(local.pools.spaces))
         self.grants = local.grants
         self.home_ranges = HomeRanges(local)
-        self.shared_ranges = SharedRanges(local)
 
     def transfer(
         self, bundle: RangeBundle, now: float, request: int = UNSOLICITED, event: str = "space-bequeathed"
@@ -174,10 +169,6 @@ class Donor:
         steps = self.transfer(bundle, now, request, "name-moved")
         return [step for step in steps if not isinstance(step, Publish)]
 
-    def _is_ineligible(self, peer: Peer) -> bool:
-        """Returns whether a peer is leaving, removed or marked as absent, and so must get no addresses."""
-        return not self._local.trust.may_receive(peer) or peer in self._local.departing
-
     def follow_decisions(self) -> list[Step]:
         """
         Updates the pending grants after a decision.
@@ -279,7 +270,8 @@ class Donor:
 
     def can_receive(self, peer: Peer) -> bool:
         """Returns whether a peer is reachable, and is not leaving, removed or marked as absent."""
-        return is_present(peer, self._membership) and not self._is_ineligible(peer)
+        is_eligible = self._local.trust.may_receive(peer) and peer not in self._local.departing
+        return is_eligible and is_present(peer, self._membership)
 
     def _is_free(self, pool_slice: PoolSlice, addresses: Range, requester: Peer | None = None) -> bool:
         """
@@ -310,39 +302,6 @@ class Donor:
             )
             for part in not_lent
         )
-
-    def defragment(self, now: float, *, busy: bool) -> list[Step]:
-        """
-        Grants islands to the owners of adjacent ranges, if the timer is due.
-
-        It also hands over this daemon's surplus in ranges that all nodes allocate from (`shared_ranges`).
-
-        Args:
-            now: Seconds on the monotonic clock.
-            busy: Whether to skip this round, for example because local clients are waiting, or because this
-                daemon is leaving or cordoned.
-        """
-        if now < self.defragment_timer.wake_at:
-            return []
-        self.defragment_timer.restart(now)
-        if busy:
-            return []
-        alive = (member.peer for member in self._membership.alive())
-        staying = (peer for peer in alive if not self._local.cordons.has(peer, now))
-        receivers = [peer for peer in staying if not self._is_ineligible(peer)]
-        spare_islands = islands(self._local, receivers, self.home_ranges)
-        if not spare_islands:
-            self.defragment_timer.stop()
-        transfers = [
-            (ring, addresses, receiver) for ring, addresses, receiver in spare_islands if receiver is not None
-        ]
-        steps = [
-            step for transfer in transfers[:GRANTS_MAX] for step in self.grant(*transfer, UNSOLICITED, now)
-        ]
-        if receivers:
-            for ring, addresses in self.shared_ranges.take_surplus():
-                steps += self.grant(ring, addresses, self._rng.choice(receivers), UNSOLICITED, now)
-        return steps
 
     def grant(
         self,

@@ -78,6 +78,7 @@ def take_contents(
                 elif lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
             local.pools.lose(ring, addresses)
+            local.changes.lost.append((ring, addresses))
     moves_name = any(allocation.name for allocation in allocations.values())
     changes = [
         _reassign(local, ring, ranges, receiver, moves_name=moves_name) for ring, ranges in parts.items()

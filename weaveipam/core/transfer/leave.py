@@ -47,7 +47,6 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, with_advice
-from weaveipam.core.transfer.defragment import GRANTS_MAX
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
 from weaveipam.core.transfer.leave_obstacles import (
@@ -63,6 +62,8 @@ WHY_LEAVING = (
     "this daemon is leaving the cluster. Use another daemon, or keep this one with weaveipam leave --cancel"
 )
 WHY_LEFT = "this daemon has left the cluster. Use another daemon"
+GRANTS_MAX = 16
+"""The most unacknowledged grants, which limits the damage if a receiver turns out to be unreachable."""
 NOTICES_MAX = 64
 """The most members to notify at a time, so that a large cluster does not respond all at the same moment."""
 

@@ -48,8 +48,8 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.replicas import inherited_from, renamed_key
 from weaveipam.core.state.sticky_names import can_transfer_allocation
-from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.donor import Donor, refuse
+from weaveipam.core.transfer.islands import own_blocks
 
 BATCH_THRESHOLD = 64
 """The number of foreign allocations above which changes to them are handled in batches."""

@@ -1,0 +1,148 @@
+"""
+Finds the free ranges that fragment the ring, and chooses those that a daemon can spare.
+
+An *island* is a completely unused range of one owner, which extends up to the ranges of other owners. Each
+owner keeps its `ISLANDS_KEPT` largest islands in a pool, so that it never gives up its last free address. It
+also keeps its *home ranges*, which only its own node is likely to use, and its blocks in `per_node` pools.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache, partial
+from heapq import nlargest
+from typing import TypeAlias
+
+from ring.address import Range, meeting, union
+from ring.ring import Peer, Ring, Run
+from weaveipam.core.protocol.values import NAMES, Pool, RingId, by_ring
+from weaveipam.core.state.home_ranges import HomeRanges, selects_node
+from weaveipam.core.state.local_state import LocalState
+from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
+
+ISLANDS_KEPT = 2
+"""How many islands an owner keeps in each pool. With more, the ring would have too many ranges."""
+
+RingRange: TypeAlias = tuple[RingId, Range]
+"""A range of addresses, with the ring that contains it."""
+
+
+class Islands:
+    """Ranks islands against those that this daemon keeps, so that no change needs a scan of the ring."""
+
+    def __init__(self, local: LocalState, home_ranges: HomeRanges) -> None:
+        self._local = local
+        self._home_ranges = home_ranges
+        self._kept: dict[tuple[RingId, str], set[RingRange]] = {}
+        """The islands that are kept, by ring and pool. They may have been used or transferred since."""
+
+    def rank(self, changed: Iterable[RingRange]) -> tuple[list[RingRange], list[RingRange]]:
+        """
+        Examines the islands that overlap the `changed` ranges.
+
+        Returns:
+            Those of the islands that this daemon can spare, and the previously kept islands that they have
+            displaced. The caller must pass the latter to a later call.
+        """
+        blocks = cache(partial(own_blocks, self._local))
+        found = self._find(changed, blocks)
+        for island, sizes in found.items():
+            for pool in sizes:
+                self._kept.setdefault((island[0], pool), set()).add(island)
+        displaced: set[RingRange] = set()
+        for ring, pool in {(ring, pool) for (ring, _), sizes in found.items() for pool in sizes}:
+            limit = _islands_to_keep(self._local, self._local.pools[pool])
+            if len(self._kept[ring, pool]) > limit:
+                current = self._find(self._kept[ring, pool], blocks)
+                ranked = ((sizes[pool], island[1].size, island) for island, sizes in current.items())
+                self._kept[ring, pool] = {island for *_, island in nlargest(limit, ranked)}
+                displaced |= current.keys() - self._kept[ring, pool]
+        spare = [
+            (ring, addresses)
+            for (ring, addresses), sizes in found.items()
+            if not any((ring, addresses) in self._kept[ring, pool] for pool in sizes)
+            if adjacent_runs(addresses, self._local.rings[ring])
+        ]
+        return spare, sorted(displaced.difference(found))
+
+    def _find(
+        self, ranges: Iterable[RingRange], blocks: Callable[[RingId], list[Range]]
+    ) -> dict[RingRange, Counter[str]]:
+        """Returns the transferable islands that overlap some ranges, each with its `_free_sizes`."""
+        found = {}
+        for ring, parts in sorted(by_ring(ranges).items()):
+            for addresses in _whole_ranges(self._local.rings[ring], self._local.me, parts):
+                sizes = _free_sizes(self._local, ring, addresses)
+                if sizes is None or self._is_home(ring, addresses) or any(map(addresses.meet, blocks(ring))):
+                    continue
+                # The address of a single released name is of no use to any other name, so it is never kept.
+                is_name = addresses.size == 1 and addresses.start in NAMES
+                found[ring, addresses] = Counter() if is_name else sizes
+        return found
+
+    def _is_home(self, ring: RingId, addresses: Range) -> bool:
+        areas = self._local.pools.areas_in(ring, addresses)
+        return any(meeting(self._home_ranges.of(pool_slice), piece) for pool_slice, piece in areas)
+
+
+def _whole_ranges(ring: Ring, owner: Peer, parts: Iterable[Range]) -> Iterator[Range]:
+    """Yields the owner's ranges that overlap `parts`, each extended over all of its adjacent runs."""
+    stop = 0
+    for run in (run for part in union(parts) for run in ring.within(part)):
+        if run.owner != owner or run.start < stop:
+            continue
+        start, stop = run.start, run.stop
+        while (before := ring.at(start - 1)) and before.owner == owner:
+            start = before.start
+        while (after := ring.at(stop)) and after.owner == owner:
+            stop = after.stop
+        yield Range(start, stop)
+
+
+def _islands_to_keep(local: LocalState, pool: Pool) -> int:
+    """
+    Returns how many islands of a pool to keep.
+
+    In a `per_node` pool, this node's block counts as one island. A node that such a pool does not select
+    keeps none, because it never allocates there.
+
+    In a pool with `manual` set, the limit applies once for each of the pool's ranges, so that no range
+    depends on a single member.
+    """
+    if not pool.per_node:
+        return ISLANDS_KEPT * (len(pool.ranges) if pool.manual else 1)
+    return ISLANDS_KEPT - 1 if selects_node(pool.node_selector, local.node_labels) else 0
+
+
+def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
+    """Returns this node's blocks in those `per_node` pools of a ring that select it."""
+    blocks = [
+        block_of(local.me, local.rings[ring], ranges_of(pool, ring.family), size)
+        for pool in map(local.pools.__getitem__, sorted(local.pools.per_node_pools))
+        if pool.network == ring.network and (size := block_size(pool, ring.family))
+        if selects_node(pool.node_selector, local.node_labels)
+    ]
+    return [block for block in blocks if block is not None]
+
+
+def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[str] | None:
+    """Counts a range's free, unreserved addresses by pool. Returns None if any address is not free."""
+    free: Counter[str] = Counter()
+    for pool_slice, piece in local.pools.areas_in(ring, addresses):
+        if local.pools.spaces[pool_slice].space.free_within(piece) != piece.size:
+            return None
+        free[pool_slice.pool] += 0 if pool_slice.reserved else piece.size
+    return free
+
+
+def adjacent_runs(island: Range, ring: Ring) -> list[Run]:
+    """Returns the runs directly before and after an island."""
+    adjacent = (ring.at(island.start - 1), ring.at(island.stop))
+    return [run for run in adjacent if run is not None]
+
+
+def receiver_of(island: Range, ring: Ring, may_receive: Callable[[Peer], bool]) -> Peer | None:
+    """Returns the eligible owner of the larger adjacent run, which can merge both ranges, or None."""
+    runs = [(run.size, run.owner) for run in adjacent_runs(island, ring) if may_receive(run.owner)]
+    return max(runs)[1] if runs else None

@@ -57,6 +57,8 @@ classes must therefore contain only strings.
 _CACHED_MAX = {cls: 1 << 10 if cls in {Run, Token} else 1 << 13 for cls in _INTERNED}
 """The number of cached values per class. Runs and tokens soon become outdated, unlike a member's values."""
 
+_LONG_TUPLE_MIN = 256
+"""The number of a pool's ranges from which their last conversion is cached."""
 
 _ONLY_INTEGERS = frozenset((int,))
 _ONLY_RUNS = frozenset((Run,))
@@ -113,7 +115,34 @@ def _codec(hint: Any, where: str, style: Style) -> Codec:
 
 def _sequence(hint: Any, where: str, style: Style) -> Codec:
     """Returns the codec for variable-length tuples whose entries have the type `hint`."""
-    return _runs(where) if hint is Run else _tuple(_codec(hint, where, style), where)
+    if hint is Run:
+        return _runs(where)
+    codec = _tuple(_codec(hint, where, style), where)
+    if hint is not values.PoolRange:
+        return codec
+    # A new pool is sent to each member, retransmitted while that member is busy with it, and stored twice.
+    return codec._replace(
+        encode=_remembering_last(codec.encode, operator.is_),
+        decode=_remembering_last(codec.decode, operator.eq),
+    )
+
+
+def _remembering_last(
+    convert: Callable[[Any], Any], is_same: Callable[[Any, Any], bool]
+) -> Callable[[Any], Any]:
+    """Wraps a function that converts tuples, so that it does not convert one long tuple twice in a row."""
+    last: tuple[Any, Any] = (), ()
+
+    def convert_once(value: Any) -> Any:
+        nonlocal last
+        if type(value) is not tuple or len(value) < _LONG_TUPLE_MIN:
+            return convert(value)
+        cached = last  # read it once, because the store encodes in a thread
+        if not is_same(cached[0], value):
+            cached = last = value, convert(value)
+        return cached[1]
+
+    return convert_once
 
 
 class _BulkyCodec:

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
+from operator import attrgetter
 from typing import Annotated, NamedTuple, TypeVar
 
 from ring.address import Family, Range, meeting
@@ -62,11 +63,11 @@ class RingId(NamedTuple):
 
 def inside(family: Family, ranges: Iterable[Range | Run]) -> bool:
     """Returns whether all ranges lie within the address space of `family`."""
-    size = family.size
-    return all(addresses.stop <= size for addresses in ranges)
+    return max(map(_STOP, ranges), default=0) <= family.size
 
 
 _T = TypeVar("_T")
+_STOP = attrgetter("stop")
 
 
 def by_ring(pairs: Iterable[tuple[RingId, _T]]) -> dict[RingId, list[_T]]:

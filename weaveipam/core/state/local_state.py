@@ -652,7 +652,10 @@ class LocalState:
         removed = 0
         for ring, addresses in self._coalescer.take_due(now):
             before = self.rings[ring]
-            change = self.merge(ring, self._coalescer.build_change(ring, before, addresses, generation_min))
+            merged = self._coalescer.build_change(ring, before, addresses, generation_min)
+            if not merged:
+                continue
+            change = self.merge(ring, merged)
             assert not change.gained, "coalescing moves no address"
             steps += [*change.writes, *change.news]
             removed += len(before) - len(self.rings[ring])

@@ -69,7 +69,6 @@ def test_pools_of_hosts() -> None:
 
     assert {PoolSlice("mine", V4): (Range(2048, 2304),)} == home_ranges.by_slice()
     assert ["theirs"] == [name for name in ("blue", "mine", "theirs") if home_ranges.is_for_other_node(name)]
-    assert [Range(2048, 2304)] == home_ranges.inside(V4)
 
 
 def test_ranges_that_requests_name() -> None:

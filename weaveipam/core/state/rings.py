@@ -23,7 +23,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Publish, Step
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.records import Owned, Record, RecordKey
-from weaveipam.core.protocol.values import RingId, by_ring
+from weaveipam.core.protocol.values import NAMES, RingId, by_ring
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,7 +266,8 @@ class Rings:
         sizes: dict[Peer, int] = {}
         for ring in self._rings.values():
             for run in ring:
-                sizes[run.owner] = sizes.get(run.owner, 0) + size_without_names(run.range)
+                size = run.stop - run.start if run.stop <= NAMES.start else size_without_names(run.range)
+                sizes[run.owner] = sizes.get(run.owner, 0) + size
         return sizes
 
     def _count(self, ring: RingId, removed: Iterable[Run], added: Iterable[Run]) -> None:

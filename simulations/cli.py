@@ -20,6 +20,7 @@ from simulations.explorer.cli import explore
 from simulations.options import (
     NO_FAULTS,
     CommandError,
+    cluster_options,
     examples,
     fault_names,
     file_options,
@@ -30,7 +31,7 @@ from simulations.options import (
 )
 from simulations.progress import Meter
 from simulations.simulator.cluster_dask import ClusterError
-from simulations.simulator.plan import SWARM, Plan
+from simulations.simulator.plan import SWARM, ClusterOptions, Plan
 from simulations.simulator.session import EXIT_INTERRUPTED, SessionOptions, conclude, run_session
 from simulations.simulator.stage import UnsupportedError
 from simulations.testbeds.kubernetes.cli import kubernetes
@@ -69,6 +70,8 @@ def program() -> None:
     "run --seed 7 --shrink                   # find the smallest run that fails in the same way",
     "run --seed 7 --faults crash,loss        # inject only these two kinds of fault",
     "run --scenario split-two --nodes 9 --minutes 5 --html split.html",
+    "run --scenario split-two --pool 10.32.0.0/22 --pods-per-node 60 --sides 8,4 --growth 1,2",
+    "run --scenario ./mine.py                # run your own scenario",
     "run --seeds 1-5000 --stop-at-first      # use all cores",
     "run --seeds 1-5000 --json - | jq '.[] | select(.violations != [])'",
     "run --seeds 1-100000 --dask tcp://10.0.0.1:8786",
@@ -84,10 +87,10 @@ def program() -> None:
 @size_options
 @click.option(
     "--scenario",
-    metavar="NAME",
+    metavar="NAME|FILE",
     default=SWARM,
     callback=runnable_scenario,
-    help=f"The scenario to run; see `list`. Default: {SWARM}.",
+    help=f"The scenario to run: a name from `list`, or a Python file. Default: {SWARM}.",
 )
 @click.option(
     "--faults",
@@ -95,6 +98,7 @@ def program() -> None:
     callback=fault_names,
     help=f"Inject only these kinds of random fault, or {NO_FAULTS}. Default: all.",
 )
+@cluster_options
 @file_options
 @click.option(
     "--shrink", is_flag=True, help="If a run fails, find the smallest one that fails in the same way."
@@ -115,6 +119,7 @@ def run(  # noqa: PLR0913 - an argument for each option
     minutes: float | None,
     scenario: str,
     faults: tuple[str, ...] | None,
+    cluster: ClusterOptions | None,
     json_file: str | None,
     html_file: str | None,
     shrink: bool,
@@ -125,6 +130,9 @@ def run(  # noqa: PLR0913 - an argument for each option
     """
     Run a scenario, or random faults, in virtual time.
 
+    To see what a partition would do to your cluster, choose a partition scenario such as split-two, and use
+    any of the options from --pool to --partition-minutes. They select the production timings.
+
     If a run fails, the command prints its seed, the command line that reproduces it, and the last events
     before the failure.
     """
@@ -132,10 +140,16 @@ def run(  # noqa: PLR0913 - an argument for each option
         raise click.UsageError("use either --seed or --seeds")
     if jobs is not None and dask is not None:
         raise click.UsageError("--jobs applies only to local runs. Use either --jobs or --dask")
+    if shrink and cluster is not None:
+        raise click.UsageError(f"--shrink changes the cluster, so it cannot obey {cluster.arguments()[0]}")
+    if faults is not None and scenario != SWARM:
+        print(f"warning: --faults has no effect, because {scenario} chooses its own faults", file=sys.stderr)
     if seeds is None:
         first = secrets.randbelow(_RANDOM_SEEDS_COUNT) if seed is None else seed
         seeds = range(first, first + 1)
-    plan = Plan(seed=seeds[0], scenario=scenario, nodes=nodes, minutes=minutes, faults=faults)
+    plan = Plan(
+        seed=seeds[0], scenario=scenario, nodes=nodes, minutes=minutes, faults=faults, cluster=cluster
+    )
     options = SessionOptions(
         json_file=json_file,
         html_file=html_file,
@@ -179,13 +193,14 @@ program.add_command(scale)
 @program.command()
 @click.option(
     "--scenario",
-    metavar="NAME",
+    metavar="NAME|FILE",
     required=True,
     callback=runnable_scenario,
-    help="The scenario to run; see `list`.",
+    help="The scenario to run: a name from `list`, or a Python file.",
 )
 @click.option("--seed", type=click.IntRange(min=0), metavar="S", help="Random seed. Default: a new seed.")
 @size_options
+@cluster_options
 @file_options
 def hosts(
     *,
@@ -193,6 +208,7 @@ def hosts(
     seed: int | None,
     nodes: int | None,
     minutes: float | None,
+    cluster: ClusterOptions | None,
     json_file: str | None,
     html_file: str | None,
 ) -> None:
@@ -209,7 +225,9 @@ def hosts(
     chosen_seed = secrets.randbelow(_RANDOM_SEEDS_COUNT) if seed is None else seed
     try:
         with Meter(scenario, sys.stderr) as meter:
-            outcome = play(scenario, nodes=nodes, minutes=minutes, seed=chosen_seed, watch=meter.show)
+            outcome = play(
+                scenario, nodes=nodes, minutes=minutes, seed=chosen_seed, options=cluster, watch=meter.show
+            )
     except UnsupportedError as error:
         raise CommandError(str(error)) from None
     except KeyboardInterrupt:

@@ -7,19 +7,26 @@ import math
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import fields
+from functools import partial, wraps
+from ipaddress import ip_network
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import click
 
 from simulations import scenarios
-from simulations.simulator.plan import SWARM
+from simulations.simulator import user_cluster
+from simulations.simulator.plan import SWARM, ClusterOptions
 from simulations.simulator.session import EXIT_ERROR, STDOUT
+from simulations.simulator.stage import UnsupportedError
 
 C = TypeVar("C", bound=click.Command)
 F = TypeVar("F", bound=Callable[..., object])
 
 NO_FAULTS = "none"
+NUMBER_MAX = 1000
+"""The limit for the size of a side, a growth factor and the turnover."""
 
 
 class CommandError(click.ClickException):
@@ -56,6 +63,56 @@ def size_options(function: F) -> F:
     )(function)
 
 
+def cluster_options(function: Callable[..., None]) -> Callable[..., None]:
+    """Adds the options that describe a user's cluster. The command receives them, validated, as `cluster`."""
+
+    @click.option("--pool", metavar="CIDR", callback=_cidr, help="Your pool. Default: set by the scenario.")
+    @click.option(
+        "--pods-per-node",
+        type=click.IntRange(min=1),
+        metavar="N",
+        help=f"Initial pods on each node. Default: {user_cluster.PODS_PER_NODE}, or half of a small pool.",
+    )
+    @click.option(
+        "--turnover",
+        metavar="PERCENT",
+        callback=_percentage,
+        help=f"Percentage of the pods that are replaced each minute. Default: {user_cluster.TURNOVER:g}.",
+    )
+    @click.option(
+        "--sides",
+        metavar="N,N",
+        callback=partial(_numbers, click.IntRange(1, NUMBER_MAX)),
+        help="Nodes on each side of the partition. Default: set by the scenario.",
+    )
+    @click.option(
+        "--growth",
+        metavar="F,F",
+        callback=partial(_numbers, click.FloatRange(0, NUMBER_MAX)),
+        help="Factor by which the pods multiply during the partition, for each side or for all. Default: 1.",
+    )
+    @click.option(
+        "--partition-minutes",
+        type=float,
+        metavar="M",
+        callback=_minutes,
+        help=f"Length of the partition. Default: {user_cluster.PARTITION_MINUTES:g}, or 40% of --minutes.",
+    )
+    @wraps(function)
+    def command(**arguments: Any) -> None:
+        options = ClusterOptions(
+            **{field.name: arguments.pop(field.name) for field in fields(ClusterOptions)}
+        )
+        if options.arguments():
+            try:
+                user_cluster.resolve(arguments["scenario"], options, arguments["nodes"], arguments["minutes"])
+            except UnsupportedError as error:
+                raise CommandError(str(error)) from None
+        function(**arguments, cluster=options if options.arguments() else None)
+
+    return command
+
+
 def file_options(function: F) -> F:
     """Adds the options `--json` and `--html` to a command."""
     function = click.option(
@@ -78,10 +135,15 @@ def runnable_scenario(_context: click.Context, _option: click.Parameter, name: s
     """Checks that the scenario exists and can run, and returns its name. `SWARM` is also accepted."""
     if name is None or name == SWARM:
         return name
-    if name not in scenarios.names():
+    if not scenarios.is_file(name) and name not in scenarios.names():
         hint = _suggestion(name, [SWARM, *scenarios.names()]) or "To list them: python -m simulations list"
         raise click.BadParameter(f"there is no scenario {name!r}. {hint}")
-    missing = scenarios.missing_feature(scenarios.load(name))
+    try:
+        scenario = scenarios.load(name)
+        user_cluster.pool_size(scenarios.pool(scenario))
+    except (LookupError, UnsupportedError) as error:
+        raise CommandError(str(error)) from None
+    missing = scenarios.missing_feature(scenario)
     if missing is not None:
         raise CommandError(f"the scenario {name} cannot run yet: it {missing}")
     return name
@@ -162,6 +224,34 @@ def _minutes(_context: click.Context, _option: click.Parameter, minutes: float |
     if not 0 < rounded < math.inf:
         raise click.BadParameter(f"{minutes:g} is not a positive number")
     return rounded
+
+
+def _cidr(_context: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    """Validates `--pool`."""
+    try:
+        return None if text is None else str(ip_network(text.strip()))
+    except ValueError as error:
+        raise click.BadParameter(f"{error}. Give one CIDR, such as 10.32.0.0/22") from None
+
+
+def _percentage(context: click.Context, option: click.Parameter, text: str | None) -> float | None:
+    """Parses a number that may end in a percent sign."""
+    kind = click.FloatRange(0, NUMBER_MAX)
+    return None if text is None else _number(kind, context, option, text.removesuffix("%"))
+
+
+def _numbers(
+    kind: Callable[..., float], context: click.Context, option: click.Parameter, text: str | None
+) -> tuple[float, ...] | None:
+    """Parses comma-separated numbers."""
+    return None if text is None else tuple(_number(kind, context, option, part) for part in text.split(","))
+
+
+def _number(kind: Callable[..., float], context: click.Context, option: click.Parameter, text: str) -> float:
+    number = kind(text, option, context)
+    if math.isnan(number):
+        raise click.BadParameter(f"{text!r} is not a number")
+    return number
 
 
 def _file(_context: click.Context, _option: click.Parameter, name: str | None) -> str | None:

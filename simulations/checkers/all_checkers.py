@@ -12,6 +12,7 @@ from simulations.checkers.cooldown import Cooldown
 from simulations.checkers.coverage import Coverage
 from simulations.checkers.durability import Durability
 from simulations.checkers.fenced import Fenced
+from simulations.checkers.guarantees import Guarantees
 from simulations.checkers.idempotence import Idempotence
 from simulations.checkers.keys import Keys
 from simulations.checkers.liveness import Liveness
@@ -78,11 +79,16 @@ class AllCheckers:
         self.violations: list[Violation] = []
         self.on_first: Callable[[], None] = lambda: None
         """Called when the first violation is found."""
+        self.guarantees = Guarantees()
+        self.listeners: list[Callable[[Fact], None]] = [self.guarantees.on_fact]
+        """The functions that also receive each fact."""
         self._checkers = checkers
         self._reported: set[tuple[str, str]] = set()
 
     def on_fact(self, fact: Fact) -> None:
         """Passes a fact to each checker in order, and records the violations that it reveals."""
+        for listener in self.listeners:
+            listener(fact)
         for checker in self._checkers:
             for text in checker.on_fact(fact):
                 self.report(checker.name, fact.when, text)

@@ -91,7 +91,7 @@ def draw_convergences(times_s: Sequence[float], percentiles: Mapping[str, float]
         percentiles: Their `p50`, `p99` and `max` in seconds, as in `Outcome.convergence_seconds`.
         ident: An element ID that is unique within the page.
     """
-    periods = noun(len(times_s), "period of disagreement", "periods of disagreement")
+    periods = noun(len(times_s), "period of disagreement", "periods of disagreement") + " in all phases"
     title = "Convergence time"
     if not times_s:
         note = el("p", "Connected daemons always had the same rings.", class_="note")
@@ -177,7 +177,7 @@ def _draw_column(left: int, right: int, y: float, kind: str, tooltip: str) -> Ma
 
 
 def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
-    """Draws a column for each machine, showing the bytes that it sent during the whole run."""
+    """Draws a column for each machine, showing the bytes that it has sent up to the last sample."""
     last = chart.samples[-1].sent_bytes if chart.samples else ()
     totals = [at(last, index) for index in range(len(chart.machines))]
     scale = scale_for(totals, HEIGHT_PX)
@@ -201,5 +201,5 @@ def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
         values=grid_lines(scale),
         kind="spread totals",
     )
-    unit = f"over the whole run; {size(sum(totals))} in total"
+    unit = f"{size(sum(totals))} in total"
     return el("figure", el("figcaption", el("b", "Bytes sent by machine"), " ", el("span", unit)), draw(area))

@@ -1,5 +1,5 @@
 """
-Renders the textual parts of a run's report: verdict, key figures, violations, faults and rare states.
+Renders the textual parts of a run's report: verdict, phases, key figures, violations and rare states.
 
 A *rare state* is an unusual situation, such as a crash during a disk commit, whose occurrences the simulator
 counts to show what a run has exercised. The simulator calls them landmarks.
@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from simulations.report import story
 from simulations.report.formatting import count, duration, moment, noun, number, size, times
 from simulations.report.markup import Markup, el, many
-from simulations.simulator.outcome import Outcome, Violation
+from simulations.simulator.outcome import Outcome, Phase, Violation
 
 
 def render_verdict(violations: int, held: str = "all invariants held") -> Markup:
@@ -22,14 +23,14 @@ def render_verdict(violations: int, held: str = "all invariants held") -> Markup
 
 def render_key_figures(outcome: Outcome) -> Markup:
     """Renders the key figures of a run as tiles."""
-    refusals = sum(outcome.failures_by_reason.values())
-    convergence = outcome.convergence_seconds
+    refusals = sum(outcome.figures.failures_by_reason.values())
+    convergence = outcome.figures.convergence_seconds
     speed = outcome.virtual_seconds / outcome.wall_seconds if outcome.wall_seconds > 0 else 0.0
     figures: list[tuple[str, str, str]] = [
         ("nodes", count(outcome.nodes), ""),
         ("virtual time", duration(outcome.virtual_seconds), f"{count(outcome.events)} events"),
         ("wall time", duration(outcome.wall_seconds), f"{number(speed)} times real time" if speed else ""),
-        ("allocations", count(outcome.allocations), f"{count(refusals)} refused"),
+        ("allocations", count(outcome.figures.allocations), f"{count(refusals)} refused"),
         (
             "convergence, p99",
             duration(convergence["p99"]) if "p99" in convergence else "none",
@@ -37,8 +38,12 @@ def render_key_figures(outcome: Outcome) -> Markup:
             if {"p50", "max"} <= convergence.keys()
             else "the daemons always agreed",
         ),
-        ("ring runs, max", count(outcome.ring_runs_max), f"{count(outcome.ring_runs_final)} at the end"),
-        ("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s", "per node"),
+        (
+            "ring runs, max",
+            count(outcome.figures.ring_runs_max),
+            f"{count(outcome.ring_runs_final)} at the end",
+        ),
+        ("gossip", f"{size(outcome.figures.gossip_bytes_per_node_per_second)}/s", "per node"),
     ]
     return render_tiles(figures)
 
@@ -109,21 +114,63 @@ def render_last_events(lines: Sequence[str]) -> Markup | None:
     )
 
 
-def render_faults_and_states(outcome: Outcome) -> Markup:
-    """Renders the injected faults and the rejection reasons side by side, with the rare states below them."""
+def render_story(outcome: Outcome) -> Markup:
+    """Renders the sentences that say what the run meant for the pods, and on which cluster."""
+    text = " ".join(filter(None, (story.describe_clients(outcome), story.describe_healing(outcome.phases))))
+    cluster = f"{noun(outcome.nodes, 'node')}; {outcome.cluster}."
+    return many(
+        [
+            el("p", text, class_="story") if text else None,
+            el("p", cluster, class_="note") if outcome.cluster else None,
+        ]
+    )
+
+
+def render_phases(phases: Sequence[Phase]) -> Markup | None:
+    """Renders the table of the phases and their sides. Returns None if there are none."""
+    if not phases:
+        return None
+    classes = [None if name in story.TEXT_COLUMNS else "num" for name in story.COLUMNS]
+
+    def cells(tag: str, texts: Sequence[str]) -> Markup:
+        return many(el(tag, text, class_=kind) for text, kind in zip(texts, classes, strict=True))
+
+    rows = (el("tr", cells("td", row), class_=each.part) for each in phases for row in story.phase_rows(each))
+    table = el("table", el("thead", el("tr", cells("th", story.COLUMNS))), el("tbody", many(rows)))
+    note = el("p", story.FINAL_CHECK, class_="note") if story.has_expected_refusals(phases) else None
+    return many(
+        [el("h3", "Requests in each phase"), el("div", table, class_="scroll tall phases", tabindex=0), note]
+    )
+
+
+def render_checks(outcome: Outcome) -> Markup:
+    """Renders the guarantees, the rejection reasons and the machine's limitations side by side."""
+    guarantees = [(each.text, each.result) for each in outcome.guarantees]
     columns = [
-        el(
-            "div",
-            el("h3", "Faults injected"),
-            _render_pairs(sorted(outcome.faults.items()), "No faults were injected."),
-        ),
-        el("div", el("h3", "Refusals"), render_counts(outcome.failures_by_reason)),
+        el("div", el("h3", "Guarantees"), _render_pairs(guarantees, "None were checked.")),
+        el("div", el("h3", "Refusals"), render_counts(outcome.figures.failures_by_reason)),
     ]
     missing = many(el("li", sentence) for sentence in outcome.unavailable)
     if missing:
         columns.append(el("div", el("h3", "Not supported on this machine"), el("ul", missing)))
-    states = el("div", el("h3", "Rare states reached"), render_rare_states(outcome.reached), class_="wide")
-    return many([el("div", many(columns), class_="columns"), states])
+    return el("div", many(columns), class_="columns")
+
+
+def render_details(outcome: Outcome) -> Markup:
+    """Renders the seed's choices and the rare states of one run, folded away."""
+    choices = _render_pairs(sorted(outcome.faults.items()), "The seed chose nothing.")
+    return fold_for_developers(choices, render_rare_states(outcome.reached))
+
+
+def fold_for_developers(choices: Markup | None, states: Markup) -> Markup:
+    """Renders a closed section with the random choices, if there are any, and the rare states."""
+    return el(
+        "details",
+        el("summary", "For developers: random choices and coverage"),
+        choices and el("div", el("h3", "Random choices"), choices),
+        el("div", el("h3", "Rare states reached"), states, class_="wide"),
+        class_="developers",
+    )
 
 
 def render_rare_states(states: Mapping[str, int], runs: Mapping[str, int] | None = None) -> Markup:

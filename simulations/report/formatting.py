@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from math import inf
 
 _MINUTE_S, _HOUR_S, _DAY_S = 60, 3600, 86400
+_NAMES_MAX = 3
 
 
 def count(value: float) -> str:
@@ -20,6 +23,16 @@ def times(value: int) -> str:
 def noun(value: int, singular: str, plural: str = "") -> str:
     """Formats a count with its noun, as in "2 runs". The default plural is `singular` with an "s"."""
     return f"{count(value)} {singular if value == 1 else plural or singular + 's'}"
+
+
+def node_names(names: Sequence[str]) -> str:
+    """Lists machines briefly, as in "n1-n8" for consecutive ones, or "n1, n4, n7 and 9 more"."""
+    first = re.fullmatch(r"n(\d+)", names[0]) if names[1:] else None
+    if first and all(name == f"n{number}" for number, name in enumerate(names, int(first[1]))):
+        return f"{names[0]}-{names[-1]}"
+    if len(names) <= _NAMES_MAX + 1:
+        return ", ".join(names)
+    return f"{', '.join(names[:_NAMES_MAX])} and {len(names) - _NAMES_MAX} more"
 
 
 def number(value: float) -> str:

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from dataclasses import replace
 from importlib.resources import files
 
 from simulations.report import facts, palette
 from simulations.report.distributions import draw_convergences, draw_totals
 from simulations.report.machines import draw_timeline
 from simulations.report.markers import icon_definitions
-from simulations.report.markup import Markup, el, many
+from simulations.report.markup import NOTHING, Markup, el, many
 from simulations.report.measures import Measures
 from simulations.report.palette import Palette
 from simulations.report.rings import draw_rings
@@ -30,6 +31,8 @@ CHARTS_BYTES_MAX = 16_000_000
 """
 The size budget for all charts. Once it is spent, runs get only text. Runs with violations are drawn first.
 """
+
+_LEFT_OUT = el("p", "The charts of this run were left out, to keep the page small.", class_="note")
 
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'"
 """The Content Security Policy, which allows only inline styles and scripts."""
@@ -88,8 +91,8 @@ def _render_sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[st
     drawn: dict[int, Markup] = {}
     budget = CHARTS_BYTES_MAX
     for index in order:
-        charts = _draw_charts(outcomes[index], f"r{index}") if budget > 0 else None
-        budget -= len(charts or "")
+        charts = _draw_charts(outcomes[index], f"r{index}") if budget > 0 else (_LEFT_OUT, NOTHING)
+        budget -= sum(map(len, charts))
         drawn[index] = _render_section(outcomes[index], f"r{index}", charts, alone=len(outcomes) == 1)
     idents = [f"r{index}" if index in drawn else None for index in range(len(outcomes))]
     return [drawn[index] for index in sorted(drawn)], idents
@@ -103,31 +106,36 @@ def _omitted_runs_note(outcomes: Sequence[Outcome], idents: Sequence[str | None]
     return el("p", text, class_="note")
 
 
-def _render_section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool) -> Markup:
+def _render_section(outcome: Outcome, ident: str, charts: tuple[Markup, Markup], *, alone: bool) -> Markup:
     name = f"{outcome.scenario}, seed {outcome.seed}"
+    overview, measurements = charts
     return el(
         "section",
         None if alone else el("h2", name, " ", facts.render_verdict(len(outcome.violations))),
-        facts.render_command(outcome.replay),
-        facts.render_key_figures(outcome),
-        facts.render_origin(outcome),
+        facts.render_story(outcome),
         facts.render_violations(outcome.violations),
+        overview,
+        facts.render_phases(outcome.phases),
+        facts.render_checks(outcome),
+        el("h3", "Key figures"),
+        facts.render_key_figures(outcome),
+        facts.render_command(outcome.replay),
+        facts.render_origin(outcome),
         facts.render_last_events(outcome.tail),
-        facts.render_faults_and_states(outcome),
-        charts
-        if charts is not None
-        else el("p", "The charts of this run were left out, to keep the page small.", class_="note"),
+        measurements,
+        facts.render_details(outcome),
         id=ident,
         class_="run",
         aria_label=name,
     )
 
 
-def _draw_charts(outcome: Outcome, ident: str) -> Markup:
-    """Draws all charts of a run."""
+def _draw_charts(outcome: Outcome, ident: str) -> tuple[Markup, Markup]:
+    """Draws the timeline and the ring, with which a run's section begins, and all its other charts."""
+    outcome = _without_final_check(outcome)
     chart = outcome.chart
     if chart is None:
-        return el("p", "No data was recorded for charts.", class_="note")
+        return el("p", "No data was recorded for charts.", class_="note"), NOTHING
     scene = Scene.of(outcome, ident)
     colours = Palette(chart.machines, chart.owners)
     measures = Measures(chart, scene, colours)
@@ -137,11 +145,13 @@ def _draw_charts(outcome: Outcome, ident: str) -> Markup:
             draw_totals(chart, colours, f"{ident}-totals"),
         ]
     )
-    parts = [
-        el("h3", "Machines"),
+    overview = [
+        el("h3", "Timeline"),
         draw_timeline(chart, scene, colours),
         el("h3", "Ownership of the ring"),
         draw_rings(chart, scene, colours),
+    ]
+    parts = [
         el("h3", "Addresses and responses"),
         measures.draw_address_usage(),
         measures.draw_machine_usage(),
@@ -152,7 +162,19 @@ def _draw_charts(outcome: Outcome, ident: str) -> Markup:
         measures.draw_traffic(),
         el("div", distributions, class_="pair"),
     ]
-    return many([*parts, _embed_readings(measures.readings.document())])
+    return many(overview), many([*parts, _embed_readings(measures.readings.document())])
+
+
+def _without_final_check(outcome: Outcome) -> Outcome:
+    """Cuts the final check off the charts of a run that has passed, because its load would dwarf the rest."""
+    chart, end = outcome.chart, next((each.at for each in outcome.phases if each.part == "final-check"), 0)
+    if chart is None or not end or not outcome.held:
+        return outcome
+    samples = tuple(sample for sample in chart.samples if sample.at <= end)
+    marks = (
+        replace(mark, until=mark.until and min(mark.until, end)) for mark in chart.marks if mark.at < end
+    )
+    return replace(outcome, virtual_seconds=end, chart=replace(chart, samples=samples, marks=tuple(marks)))
 
 
 def _embed_readings(document: object) -> Markup:

@@ -6,9 +6,16 @@ from collections import Counter
 from collections.abc import Sequence
 
 from simulations.report.distributions import draw_convergences
-from simulations.report.facts import render_counts, render_rare_states, render_tiles, render_verdict
+from simulations.report.facts import (
+    fold_for_developers,
+    render_counts,
+    render_rare_states,
+    render_tiles,
+    render_verdict,
+)
 from simulations.report.formatting import count, duration, noun, size
 from simulations.report.markup import Markup, el, many
+from simulations.report.story import describe_clients_of_all
 from simulations.simulator.outcome import Outcome, percentiles
 
 _COLUMNS = (
@@ -25,8 +32,10 @@ def draw_summary(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> M
         outcomes: The runs.
         idents: The element ID of each run's section, or None for a run that has no section.
     """
+    clients = describe_clients_of_all(outcomes)
     return el(
         "section",
+        el("p", clients, class_="story") if clients else None,
         _render_totals(outcomes),
         _render_faults_and_states(outcomes),
         _draw_convergence(outcomes),
@@ -45,10 +54,10 @@ def draw_summary(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> M
 def _render_totals(outcomes: Sequence[Outcome]) -> Markup:
     """Renders the totals of all runs as tiles."""
     bad = sum(not outcome.held for outcome in outcomes)
-    allocations = sum(outcome.allocations for outcome in outcomes)
-    refusals = sum(sum(outcome.failures_by_reason.values()) for outcome in outcomes)
+    allocations = sum(outcome.figures.allocations for outcome in outcomes)
+    refusals = sum(sum(outcome.figures.failures_by_reason.values()) for outcome in outcomes)
     virtual = sum(outcome.virtual_seconds for outcome in outcomes)
-    worst = max((outcome.convergence_seconds.get("max", 0.0) for outcome in outcomes), default=0.0)
+    worst = max((outcome.figures.convergence_seconds.get("max", 0.0) for outcome in outcomes), default=0.0)
     return render_tiles(
         [
             ("runs", count(len(outcomes)), f"{count(bad)} with violations"),
@@ -56,7 +65,7 @@ def _render_totals(outcomes: Sequence[Outcome]) -> Markup:
             ("wall time", duration(sum(o.wall_seconds for o in outcomes)), "of all runs"),
             ("allocations", count(allocations), f"{count(refusals)} refused"),
             ("convergence, max", duration(worst) if worst else "none", ""),
-            ("ring runs, max", count(max(o.ring_runs_max for o in outcomes)), ""),
+            ("ring runs, max", count(max(o.figures.ring_runs_max for o in outcomes)), ""),
         ]
     )
 
@@ -73,18 +82,19 @@ def _render_faults_and_states(outcomes: Sequence[Outcome]) -> Markup:
         # Counter.update keeps keys with a count of 0, so the list also shows states that were never reached.
         states.update(outcome.reached)
         in_runs.update(name for name, occurrences in outcome.reached.items() if occurrences)
-        reasons.update(outcome.failures_by_reason)
+        reasons.update(outcome.figures.failures_by_reason)
         broken.update(violation.checker for violation in outcome.violations)
         faults.update(outcome.faults.keys())
         missing.update(outcome.unavailable)
     columns = [
         el("div", el("h3", "Violations by checker"), render_counts(broken)) if broken else None,
-        el("div", el("h3", "Faults, by number of runs"), render_counts(faults)) if faults else None,
         el("div", el("h3", "Refusals"), render_counts(reasons)),
         _render_limitations(missing) if missing else None,
     ]
-    wide = el("div", el("h3", "Rare states reached"), render_rare_states(states, in_runs), class_="wide")
-    return many([el("div", many(columns), class_="columns"), wide])
+    details = fold_for_developers(
+        render_counts(faults) if faults else None, render_rare_states(states, in_runs)
+    )
+    return many([el("div", many(columns), class_="columns"), details])
 
 
 def _render_limitations(sentences: Counter[str]) -> Markup:
@@ -127,19 +137,19 @@ def _render_row(outcome: Outcome, ident: str | None) -> Markup:
     seed = (
         el("a", outcome.seed, href=f"#{ident}") if ident else el("span", outcome.seed, title=outcome.replay)
     )
-    p99 = outcome.convergence_seconds.get("p99")
-    refusals = sum(outcome.failures_by_reason.values())
-    wall, gossip = outcome.wall_seconds, outcome.gossip_bytes_per_node_per_second
+    p99 = outcome.figures.convergence_seconds.get("p99")
+    refusals = sum(outcome.figures.failures_by_reason.values())
+    wall, gossip = outcome.wall_seconds, outcome.figures.gossip_bytes_per_node_per_second
     return el(
         "tr",
         _number_cell(seed, outcome.seed),
         el("td", outcome.scenario),
         el("td", render_verdict(len(outcome.violations), "held"), data_v=len(outcome.violations)),
         _number_cell(count(outcome.nodes), outcome.nodes),
-        _number_cell(count(outcome.allocations), outcome.allocations),
+        _number_cell(count(outcome.figures.allocations), outcome.figures.allocations),
         _number_cell(count(refusals), refusals),
         _number_cell("" if p99 is None else duration(p99), -1 if p99 is None else p99),
-        _number_cell(count(outcome.ring_runs_max), outcome.ring_runs_max),
+        _number_cell(count(outcome.figures.ring_runs_max), outcome.figures.ring_runs_max),
         _number_cell(f"{size(gossip)}/s", gossip),
         _number_cell(duration(wall), wall),
         class_=None if outcome.held else "broken",

@@ -15,16 +15,24 @@ The `list` command shows the first line of a scenario's docstring. Constants des
 - `RELEASE` and `KEYRING` are the version of weaveipam and the encryption keys with which the daemons start.
 - `CONSENSUS = True` forms the cluster by consensus instead of from seeds.
 - `FORMED = False` starts `play` before the cluster has formed.
+- `WARM_UP_S` extends the formation in virtual time, so that the first transfers and elections are over.
 - `CLOCKS_SET = True` gives all hosts the correct time. Otherwise their wall clocks differ by up to a day.
 - `RECORDS = True` declares that `play` uses `SimulatedStage.records`, and so runs in virtual time only.
 - `VIRTUAL = True` declares that `play` sends requests to the nodes directly, which also needs virtual time.
 - `UNTIL` describes a missing feature, if the scenario cannot run yet.
+
+A partition scenario also defines `sides(names)` and `partition(stage, groups, seconds)`, with which
+`simulations.simulator.user_cluster` applies it to a user's cluster. `FIXED_SIDES = True` rejects `--sides`.
 """
 
 from __future__ import annotations
 
 import importlib
 import pkgutil
+import sys
+from functools import cache
+from pathlib import Path
+from traceback import extract_tb
 from types import ModuleType
 
 POOL = "10.32.0.0/24"
@@ -36,16 +44,56 @@ def names() -> tuple[str, ...]:
     return tuple(sorted(module.name.replace("_", "-") for module in pkgutil.iter_modules(__path__)))
 
 
+def is_file(name: str) -> bool:
+    """Returns whether a scenario is given as the path of a file, instead of by name."""
+    return name.endswith(".py") or "/" in name
+
+
+def short_name(name: str) -> str:
+    """Returns a scenario's name without its directory, so that a run does not depend on where the file is."""
+    return Path(name).stem.replace("_", "-")
+
+
 def load(name: str) -> ModuleType:
     """
-    Imports and returns the module of a scenario.
+    Imports and returns the module of a scenario, given its name or the path of its file.
 
     Raises:
-        LookupError: there is no scenario with this name.
+        LookupError: there is no scenario with this name, or the file is not a valid scenario.
     """
+    if is_file(name):
+        return _load_file(Path(name).absolute())
     if name not in names():
         raise LookupError(f"there is no scenario {name!r}")
     return importlib.import_module(f"{__name__}.{name.replace('-', '_')}")
+
+
+@cache
+def _load_file(path: Path) -> ModuleType:
+    try:
+        source = path.read_bytes()
+    except OSError as error:
+        raise LookupError(f"cannot read the scenario {path}: {error.strerror}") from None
+    module = sys.modules[str(path)] = ModuleType(str(path))  # dataclasses look up their module
+    module.__file__ = str(path)
+    try:
+        exec(compile(source, path, "exec", dont_inherit=True), vars(module))  # noqa: S102 - the user's own script
+    except Exception as error:
+        lines = [frame.lineno for frame in extract_tb(error.__traceback__) if frame.filename == str(path)]
+        where = f"{path}, line {lines[-1]}" if lines else path
+        raise LookupError(f"cannot load the scenario {where}: {type(error).__name__}: {error}") from error
+    if not hasattr(module, "play"):
+        raise LookupError(f"the scenario {path} must define the function play(stage)")
+    for constant, kinds, example in (("NODES", (int,), 6), ("MINUTES", (int, float), 1.5)):
+        value = getattr(module, constant, 0)
+        if not isinstance(value, kinds) or value <= 0:
+            raise LookupError(f"the scenario {path} must define a positive {constant}, such as {example}")
+    return module
+
+
+def takes_cluster(scenario: ModuleType) -> bool:
+    """Returns whether a scenario can partition a cluster that the user describes."""
+    return all(callable(getattr(scenario, name, None)) for name in ("sides", "partition"))
 
 
 def description_of(scenario: ModuleType) -> str:

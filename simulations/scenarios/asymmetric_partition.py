@@ -8,6 +8,8 @@ the daemons must converge once the network has healed.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from simulations.simulator.stage import Stage
 
 NODES = 6
@@ -18,14 +20,23 @@ MINUTES = 1.0
 
 def play(stage: Stage) -> None:
     """Blocks each direction for a quarter of the run, and then heals the network."""
-    names = stage.names
-    left, right = names[: len(names) // 2], names[len(names) // 2 :]
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)
-    stage.cut(left, right)
-    stage.run(stage.seconds / 4)
-    stage.heal()
-    stage.cut(right, left)
-    stage.run(stage.seconds / 4)
+    partition(stage, sides(stage.names), stage.seconds / 2)
     stage.heal()
     stage.run(stage.seconds * 3 / 10)
+
+
+def sides(names: Sequence[str]) -> Sequence[Sequence[str]]:
+    """Divides the machines into halves."""
+    return names[: len(names) // 2], names[len(names) // 2 :]
+
+
+def partition(stage: Stage, groups: Sequence[Sequence[str]], seconds: float) -> None:
+    """Drops the packets from the first group for half of the time, and then those to it."""
+    left, right = groups
+    stage.cut(left, right)
+    stage.run(seconds / 2)
+    stage.heal()
+    stage.cut(right, left)
+    stage.run(seconds / 2)

@@ -8,6 +8,8 @@ is stable.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
@@ -21,13 +23,23 @@ FLAPS = 10
 
 def play(stage: Stage) -> None:
     """Flaps the link for 60% of the run, and then sends the daemon a request."""
-    flapping, *others = stage.names
+    flapping = stage.names[0]
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)
-    for _ in range(FLAPS):
-        stage.split([flapping], others)
-        stage.run(stage.seconds * 3 / 10 / FLAPS)
-        stage.heal()
-        stage.run(stage.seconds * 3 / 10 / FLAPS)
+    partition(stage, sides(stage.names), stage.seconds * 3 / 5)
     stage.claim("the daemon allocates after its link stops flapping", try_allocate(stage, [flapping]))
     stage.run(stage.seconds * 3 / 10)
+
+
+def sides(names: Sequence[str]) -> Sequence[Sequence[str]]:
+    """Separates the first machine from the others."""
+    return names[:1], names[1:]
+
+
+def partition(stage: Stage, groups: Sequence[Sequence[str]], seconds: float) -> None:
+    """Separates and reconnects two groups `FLAPS` times, for equal periods."""
+    for _ in range(FLAPS):
+        stage.split(*groups)
+        stage.run(seconds / 2 / FLAPS)
+        stage.heal()
+        stage.run(seconds / 2 / FLAPS)

@@ -7,6 +7,8 @@ starts, and also after it has declared all other daemons dead. The other daemons
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from simulations.simulator.expected_addresses import minimum_share
 from simulations.simulator.stage import Stage
 
@@ -16,6 +18,8 @@ MINUTES = 1.0
 """The default duration of the scenario."""
 POOL = "10.32.0.0/22"
 """The address range of the pool."""
+FIXED_SIDES = True
+"""Declares that users cannot choose the sizes of the sides."""
 
 
 def play(stage: Stage) -> None:
@@ -34,3 +38,14 @@ def play(stage: Stage) -> None:
     )
     stage.heal()
     stage.run(stage.seconds * 2 / 5)
+
+
+def sides(names: Sequence[str]) -> Sequence[Sequence[str]]:
+    """Separates the first machine from the others."""
+    return names[:1], names[1:]
+
+
+def partition(stage: Stage, groups: Sequence[Sequence[str]], seconds: float) -> None:
+    """Isolates the single machine for some time."""
+    stage.split(*groups)
+    stage.run(seconds)

@@ -7,6 +7,8 @@ allocated twice, and the sides must merge their changes of ownership as they rec
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from simulations.simulator.stage import Stage
 
 NODES = 6
@@ -17,13 +19,23 @@ MINUTES = 1.0
 
 def play(stage: Stage) -> None:
     """Splits the cluster into three parts, then into two, and finally heals the network."""
-    first, second, third = (stage.names[part::3] for part in range(3))
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)
-    stage.split(first, second, third)
-    stage.run(stage.seconds / 5)
-    stage.heal()
-    stage.split([*first, *second], third)
-    stage.run(stage.seconds / 5)
+    partition(stage, sides(stage.names), stage.seconds * 2 / 5)
     stage.heal()
     stage.run(stage.seconds * 2 / 5)
+
+
+def sides(names: Sequence[str]) -> Sequence[Sequence[str]]:
+    """Divides the machines into thirds."""
+    return [names[part::3] for part in range(3)]
+
+
+def partition(stage: Stage, groups: Sequence[Sequence[str]], seconds: float) -> None:
+    """Separates three groups, and reconnects the first two after half of the time."""
+    first, second, third = groups
+    stage.split(first, second, third)
+    stage.run(seconds / 2)
+    stage.heal()
+    stage.split([*first, *second], third)
+    stage.run(seconds / 2)

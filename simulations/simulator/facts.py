@@ -98,6 +98,8 @@ class Abandoned:
 
     when: float
     request_id: int
+    by_client: bool = False
+    """Whether the client went away first, so that it saw no failure."""
 
 
 @dataclass(frozen=True, slots=True)

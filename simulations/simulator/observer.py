@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from ring.ring import Run
 from simulations.simulator.facts import Observed, RecentUse, View
 from simulations.simulator.outcome import Chart, Mark
+from simulations.simulator.phases import PhaseLog
 from simulations.simulator.pools import reported_pools
 from simulations.simulator.samples import Samples
 from simulations.simulator.world.machine import Machine
@@ -25,6 +26,8 @@ MACHINES_PER_S = 10
 """The average number of machines that are observed per virtual second in a larger cluster."""
 COMPARE_S, COMPARE_S_MAX = 0.005, 0.5
 """The initial and the longest interval at which rings are compared while they differ."""
+AGREEMENT_POLLS = 5
+"""How many times as often the daemons are compared after a partition has healed."""
 OBSERVATIONS_MAX = 10_000
 """The most observations in one run. A run that simulates a week is observed once a minute."""
 SAMPLES_MAX = 600
@@ -40,6 +43,9 @@ class Observer:
         self.samples = Samples(world.layout.pools)
         self.divergences_s: list[float] = []
         """The duration in seconds of each completed period in which the rings differed."""
+        self.phases = PhaseLog(
+            lambda: world.now, lambda: world.machines, lambda: world.network.sent_bytes, self.divergences_s
+        )
         self._latest: dict[str, View] = {}
         """The latest sampled state of each daemon, by machine name."""
         self._seconds = seconds
@@ -99,6 +105,13 @@ class Observer:
         if kind == "cut":
             self._reach = {}
         self.marks.append(Mark(kind, now, None if seconds is None else now + seconds, tuple(machines), text))
+        self.phases.note_mark(self.marks[-1])
+
+    def await_agreement(self) -> None:
+        """Measures how long the daemons take to agree. Call it when a partition has healed."""
+        if self.phases.awaits_agreement:
+            self.phases.compare(self.views(), [machine.name for machine in self.world.running()])
+            self.world.timeline.after(self._interval_s / AGREEMENT_POLLS, self.await_agreement)
 
     def chart(self) -> Chart:
         """Returns the data for the charts."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any
+from typing import Any, Literal, TypeAlias
 
 BAND_CELLS = 256
 """
@@ -126,6 +126,64 @@ def percentiles(seconds: Iterable[float]) -> dict[str, float]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Side:
+    """What the clients on one side of a partition experienced in one phase."""
+
+    nodes: tuple[str, ...]
+    """The machines on this side. Empty if there is no partition, so that the side is the whole cluster."""
+    served: int
+    refused: dict[str, int]
+    """The number of failed requests, by reason. Each retry is a request."""
+    delayed: int
+    """The number of clients that first asked in this phase, and were refused or waited a second or more."""
+    unserved: int
+    """How many of those clients never got an address."""
+    longest_wait_seconds: float
+    """The longest time from a client's first request to its last response, which may be in a later phase."""
+    ran_out_at: float | None
+    """When a request was first refused as `exhausted`, in seconds since the start of the run."""
+
+
+Part: TypeAlias = Literal["formation", "scenario", "final-check"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Phase:
+    """A period of a run in which no scripted fault begins or ends."""
+
+    part: Part
+    title: str
+    at: float
+    seconds: float
+    sides: tuple[Side, ...]
+    heals: bool
+    """Whether the phase begins with the end of a partition."""
+    agreed_after_seconds: float | None
+    """If it does, the time until the daemons agreed, or None if they did not before the next partition."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Figures:
+    """The fields of `Outcome` with the same names, for a part of a run."""
+
+    allocations: int
+    failures_by_reason: dict[str, int]
+    gossip_bytes_per_node_per_second: float
+    convergence_seconds: dict[str, float]
+    ring_runs_max: int
+
+
+@dataclass(frozen=True, slots=True)
+class Guarantee:
+    """One of the main invariants, in plain words."""
+
+    checker: str
+    text: str
+    result: str
+    """`held`, `violated` or `not checked`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
     """The result of one run. docs/simulator.md describes its JSON form."""
 
@@ -172,7 +230,18 @@ class Outcome:
     """The Git commit of the source code, or empty outside a checkout."""
     tail: tuple[str, ...] = ()
     """The last events before the first violation, one per line. Empty if there was no violation."""
+    cluster: str = ""
+    """A description of a scenario's pool, timings and pods. Empty for a random run."""
+    phases: tuple[Phase, ...] = ()
+    during_scenario: Figures | None = None
+    """The figures without the cluster's formation and the final check, or None if the run ended early."""
+    guarantees: tuple[Guarantee, ...] = ()
     chart: Chart | None = field(default=None, repr=False)
+
+    @property
+    def figures(self) -> Figures | Outcome:
+        """The figures that reports show: those of the scenario, or of the whole run if it ended early."""
+        return self.during_scenario or self
 
     @property
     def held(self) -> bool:

@@ -67,6 +67,7 @@ def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str
     """Executes and checks a run with the given transient faults. Each disk loss is described in `losses`."""
     stage.fault_state.wait_for_members()
     stage.form(nodes)
+    stage.phases.begin_scenario(is_scripted=False)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
     stage.clients.load(ClientBehaviour(adds_per_s=1.0, hold_s=3.0))
     workload = _Workload(stage, Random(f"{seed}/record-clients"))

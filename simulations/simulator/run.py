@@ -24,7 +24,7 @@ from ring.address import Family, format_range
 from simulations import scenarios
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.checkers.cooldown import DRIFT_MARGIN
-from simulations.simulator import final_trials, landmarks, record_runs
+from simulations.simulator import final_trials, landmarks, record_runs, user_cluster
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.absence import has_all_electors, has_majority, remove_if_no_quorum
 from simulations.simulator.faults.removal import AdmissionOperator
@@ -35,6 +35,7 @@ from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.quiescence import wait_for_adaptation
 from simulations.simulator.releases import RELEASES
 from simulations.simulator.simulated_stage import SimulatedStage
+from simulations.simulator.user_cluster import UserCluster
 from simulations.simulator.workloads import policies
 from simulations.simulator.workloads.clients import ClientBehaviour
 from simulations.simulator.workloads.cluster_keys import NameClients
@@ -112,14 +113,15 @@ def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outc
     Raises:
         KeyError: the scenario does not exist.
     """
-    started = time.monotonic()
+    started, description = time.monotonic(), ""
     if plan.scenario == SWARM and _is_record_run(plan):
         stage, choices = _run_records(plan, watch)
     elif plan.scenario == SWARM:
         stage, choices = _run_swarm(plan, watch)
     else:
-        stage, choices = _run_scenario(plan, watch)
-    return _build_outcome(plan, stage, choices, time.monotonic() - started)
+        stage, description = _run_scenario(plan, watch)
+        choices = {"seal": _describe_encryption(stage.world.layout)}
+    return replace(_build_outcome(plan, stage, choices, time.monotonic() - started), cluster=description)
 
 
 def pools_of(tables: Sequence[tuple[str, str]], **keys: str) -> tuple[Pool, ...]:
@@ -132,14 +134,20 @@ def pools_of(tables: Sequence[tuple[str, str]], **keys: str) -> tuple[Pool, ...]
     return pools
 
 
-def _run_scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+def _run_scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, str]:
+    """Plays a scenario, and returns its stage and the description of its cluster."""
     scenario: ModuleType = scenarios.load(plan.scenario)
-    nodes = plan.nodes or scenario.NODES
-    seconds = 60 * (plan.minutes or scenario.MINUTES)
-    preset = _preset(nodes, getattr(scenario, "PRESET", "test"))
-    keyring = getattr(scenario, "KEYRING", None) or _keyring(f"{plan.seed}/{plan.scenario}")
+    seed = f"{plan.seed}/{scenarios.short_name(plan.scenario)}"
+    cluster = None
+    if plan.cluster:
+        cluster = user_cluster.resolve(plan.scenario, plan.cluster, plan.nodes, plan.minutes)
+        nodes, seconds, pool, preset = cluster.nodes, cluster.seconds, cluster.pool, user_cluster.PRESET
+    else:
+        nodes, seconds = plan.nodes or scenario.NODES, 60 * (plan.minutes or scenario.MINUTES)
+        pool, preset = scenarios.pool(scenario), _preset(nodes, getattr(scenario, "PRESET", "test"))
+    keyring = getattr(scenario, "KEYRING", None) or _keyring(seed, 1.0 if cluster else ENCRYPTION_CHANCE)
     keys = {key: getattr(scenario, key.upper(), "") for key in ("per_node", "block_size")}
-    pools = pools_of([("default", scenarios.pool(scenario))], **keys)
+    pools = pools_of([("default", pool)], **keys)
     wire = RELEASES[scenario.RELEASE] if hasattr(scenario, "RELEASE") else WIRE
     layout = Layout(
         pools=pools,
@@ -151,16 +159,29 @@ def _run_scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[Simulated
         subnet_length=getattr(scenario, "SUBNET_LENGTH", 0),
         clocks_set=getattr(scenario, "CLOCKS_SET", False),
     )
-    stage = _make_stage(
-        f"{plan.seed}/{plan.scenario}", layout, seconds, watch, cooldown_s=_cooldown_s(preset)
-    )
-    run_guarded(stage, lambda: _play_scenario(stage, scenario, nodes))
-    return stage, {"seal": _describe_encryption(layout)}
+    stage = _make_stage(seed, layout, seconds, watch, cooldown_s=_cooldown_s(preset))
+    if cluster:
+        run_guarded(stage, partial(_play_user_cluster, stage, cluster, Random(f"{plan.seed}/pods")))
+    else:
+        run_guarded(stage, partial(_play_scenario, stage, scenario, nodes))
+    return stage, user_cluster.describe(pool, preset, cluster)
 
 
 def _play_scenario(stage: SimulatedStage, scenario: ModuleType, nodes: int) -> None:
     stage.form(nodes, wait=getattr(scenario, "FORMED", True))
+    stage.run(getattr(scenario, "WARM_UP_S", 0.0))
+    stage.phases.begin_scenario()
     scenario.play(stage)
+    stage.judge()
+
+
+def _play_user_cluster(stage: SimulatedStage, cluster: UserCluster, rng: Random) -> None:
+    stage.expect_healthy_disks()
+    stage.form(cluster.nodes)
+    pods = stage.create_pods(rng)
+    cluster.populate(stage, pods)
+    stage.phases.begin_scenario()
+    cluster.play(stage, pods)
     stage.judge()
 
 
@@ -269,6 +290,7 @@ def _play_swarm(
     for machine in machines:
         machine.stepwise = rng.random() < STEPWISE_CHANCE
     stage.observer.start()
+    stage.phases.begin_scenario(is_scripted=False)
     _monitor_health(stage, behaviour)
     choices = catalog.begin(fault_names, state, seed)
     for machine in machines:
@@ -403,7 +425,7 @@ def _preset(nodes: int, wanted: str) -> str:
     return "lan" if wanted == "test" and nodes > TEST_PRESET_MAX else wanted
 
 
-def _keyring(seed: str) -> KeyRing:
+def _keyring(seed: str, chance: float = ENCRYPTION_CHANCE) -> KeyRing:
     """
     Returns a key ring with one random key, or with none.
 
@@ -411,7 +433,7 @@ def _keyring(seed: str) -> KeyRing:
     them.
     """
     rng = Random(f"{seed}/keyring")
-    return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < ENCRYPTION_CHANCE else UNSEALED
+    return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < chance else UNSEALED
 
 
 def _forms_by_consensus(seed: str, fault_names: Sequence[str]) -> bool:
@@ -515,6 +537,9 @@ def _build_outcome(plan: Plan, stage: SimulatedStage, choices: Mapping[str, str]
         replay=plan.command(),
         commit=commit(),
         tail=world.trace.tail,
+        phases=stage.phases.phases(),
+        during_scenario=stage.phases.figures(),
+        guarantees=stage.checkers.guarantees.results(stage.checkers.violations),
         chart=chart,
     )
 

@@ -20,6 +20,7 @@ from simulations.checkers.bounded import quiet_s
 from simulations.checkers.configuration import differences
 from simulations.checkers.convergence import disagreements
 from simulations.checkers.majority import HEALTHY_COMMIT_S
+from simulations.report.formatting import node_names
 from simulations.simulator.facts import QuorumConnected
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.host_faults import FaultState, HostSnapshot
@@ -36,6 +37,7 @@ from simulations.simulator.workloads.clients import (
     Clients,
 )
 from simulations.simulator.workloads.cluster_keys import NameClients
+from simulations.simulator.workloads.pods import TICK_S, Pods
 from simulations.simulator.workloads.policies import RequestOptions, reserved_requests
 from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.network import Quality
@@ -93,6 +95,8 @@ class SimulatedStage:
         self.checkers = checkers
         self.clients = Clients(world, rng)
         self.observer = Observer(world, seconds)
+        self.phases = self.observer.phases
+        checkers.listeners.append(self.phases.on_fact)
         self.fault_state = FaultState(world, self.clients, self.observer, seconds)
         self._rng = rng
         self._seconds = seconds
@@ -137,6 +141,17 @@ class SimulatedStage:
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str] = ()) -> None:
         self.observer.mark("load", f"{adds_per_s:g} ADDs/s, held for {hold_s:g} s", at)
         self.clients.load(ClientBehaviour(adds_per_s=adds_per_s, hold_s=hold_s), at)
+
+    def create_pods(self, rng: Random) -> Pods:
+        """Returns an empty population of pods, which follows its schedule from now on."""
+        pods = Pods(self.clients, lambda: self.world.now, rng)
+
+        def tick() -> None:
+            pods.advance()
+            self.world.timeline.after(TICK_S, tick)
+
+        tick()
+        return pods
 
     def burst(self, count: int, at: Sequence[str]) -> int:
         self.observer.mark("load", f"{count} concurrent ADDs", at)
@@ -190,17 +205,24 @@ class SimulatedStage:
         for number, part in enumerate(parts):
             others = [name for other, names in enumerate(parts) if other != number for name in names]
             self.world.network.cut(part, others)
-        text = " | ".join(", ".join(part) for part in parts)
+        text = f"partition {' | '.join(map(node_names, parts))}"
+        self.phases.split(groups)
         self.observer.mark("cut", text, [name for part in parts for name in part])
 
     def cut(self, sources: Sequence[str], targets: Sequence[str]) -> None:
         self.world.network.cut(sources, targets)
+        self.phases.cut(sources, targets)
         self.observer.mark("cut", f"{', '.join(sources)} to {', '.join(targets)}", [*sources, *targets])
 
     def heal(self) -> None:
         self.world.network.heal()
         self.world.network.impair(self.names, None)
+        self._note_healing()
+
+    def _note_healing(self) -> None:
         self.observer.mark("cut", "healed")
+        self.phases.heal()
+        self.observer.await_agreement()
 
     def impair(
         self, at: Sequence[str], *, delay_s: float = 0.0, loss: float = 0.0, bytes_per_s: float = 0.0
@@ -380,7 +402,7 @@ class SimulatedStage:
         """Ends all faults and waits for convergence, for `SETTLE_ROUNDS` plus the backlog of slow links."""
         self.world.emit(QuorumConnected(self.world.now, begins=False))
         catalog.end(self.fault_state)
-        self.observer.mark("cut", "healed")
+        self._note_healing()
         for machine in self.world.machines.values():
             if not machine.running:
                 self._boot(machine)
@@ -405,6 +427,7 @@ class SimulatedStage:
 
     def judge(self) -> None:
         """Waits for convergence and cooldowns, checks the final state, and allocates every address."""
+        self.phases.begin_final_check()
         # `records` is a cached property, so this tests whether it was used without creating it.
         if "records" in vars(self):
             self.records.finish()

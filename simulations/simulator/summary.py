@@ -6,9 +6,11 @@ import shutil
 import textwrap
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import zip_longest
 
+from simulations.report import story
 from simulations.report.formatting import count, duration, moment, noun, size
-from simulations.simulator.outcome import Outcome
+from simulations.simulator.outcome import Outcome, Phase
 
 FULL_FAILURES_MAX = 1
 """The number of failed runs that are printed in full. The others get one line each."""
@@ -16,6 +18,10 @@ FULL_FAILURES_MAX = 1
 VIOLATIONS_MAX = 10
 """The most violations that are printed for one run. The JSON output has all of them."""
 
+PHASES_MAX = 24
+"""The most phases that are printed. The JSON output and the HTML report have all of them."""
+
+_TITLE_COLUMNS = 30
 _LABEL_COLUMNS = 15
 _COLUMNS_MIN, _COLUMNS_MAX = 60, 110
 
@@ -25,19 +31,26 @@ def summarize_run(outcome: Outcome) -> list[str]:
     head = f"{outcome.scenario}, seed {outcome.seed}, {noun(outcome.nodes, 'node')}"
     took = f"{duration(outcome.virtual_seconds)} in {duration(outcome.wall_seconds)}"
     lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
-    lines += _row("allocations", _format_allocations(outcome.allocations, outcome.failures_by_reason))
-    lines += _row("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s per node")
-    convergence = [f"{name} {duration(taken_s)}" for name, taken_s in outcome.convergence_seconds.items()]
-    lines += _row("convergence", ", ".join(convergence))
-    lines += _row(
-        "ring", f"{_format_runs(outcome.ring_runs_max)} at most, {count(outcome.ring_runs_final)} at the end"
-    )
-    choices = "; ".join(f"{name} {strength}".strip() for name, strength in outcome.faults.items())
-    lines += _row("drawn", choices)
-    lines += _reached_row(outcome.reached)
+    lines += _row("cluster", outcome.cluster)
+    lines += _row("pods", story.describe_clients(outcome))
+    lines += _phase_table(outcome.phases)
+    lines += _row("healing", story.describe_healing(outcome.phases))
+    for result, label in (("violated", "violated"), ("held", "checked"), ("not checked", "not checked")):
+        texts = [guarantee.text for guarantee in outcome.guarantees if guarantee.result == result]
+        lines += [line for number, text in enumerate(texts) for line in _row("" if number else label, text)]
     for sentence in outcome.unavailable:
         lines += _row("not done", sentence)
-    lines += _row("trace", outcome.trace_hash)
+    figures = outcome.figures
+    lines += _row("allocations", _format_allocations(figures.allocations, figures.failures_by_reason))
+    lines += _row("gossip", f"{size(figures.gossip_bytes_per_node_per_second)}/s per node")
+    convergence = [f"{name} {duration(taken_s)}" for name, taken_s in figures.convergence_seconds.items()]
+    lines += _row("convergence", ", ".join(convergence) or ("no disagreement seen" if outcome.phases else ""))
+    lines += _row(
+        "ring", f"{_format_runs(figures.ring_runs_max)} at most, {count(outcome.ring_runs_final)} at the end"
+    )
+    choices = "; ".join(f"{name} {strength}".strip() for name, strength in outcome.faults.items())
+    details = [*_row("drawn", choices), *_reached_row(outcome.reached), *_row("trace", outcome.trace_hash)]
+    lines += ["", "for developers:", *details] if details else []
     return lines if outcome.held else [*lines, "", *describe_failure(outcome)]
 
 
@@ -57,15 +70,14 @@ def summarize_runs(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     virtual = duration(sum(outcome.virtual_seconds for outcome in outcomes))
     events = noun(sum(outcome.events for outcome in outcomes), "event")
     lines = [f"{verdict}, {virtual} in {duration(wall_s)}, {events}"]
-    refused = _sums(outcome.failures_by_reason for outcome in outcomes)
-    lines += _row(
-        "allocations", _format_allocations(sum(outcome.allocations for outcome in outcomes), refused)
-    )
-    slowest = [
-        outcome.convergence_seconds["max"] for outcome in outcomes if "max" in outcome.convergence_seconds
-    ]
+    lines += _row("pods", story.describe_clients_of_all(outcomes))
+    lines += _row("healing", story.describe_healing(phase for each in outcomes for phase in each.phases))
+    figures = [outcome.figures for outcome in outcomes]
+    refused = _sums(each.failures_by_reason for each in figures)
+    lines += _row("allocations", _format_allocations(sum(each.allocations for each in figures), refused))
+    slowest = [each.convergence_seconds["max"] for each in figures if "max" in each.convergence_seconds]
     lines += _row("convergence", f"{duration(max(slowest))} at most" if slowest else "")
-    lines += _row("ring", f"{_format_runs(max(outcome.ring_runs_max for outcome in outcomes))} at most")
+    lines += _row("ring", f"{_format_runs(max(each.ring_runs_max for each in figures))} at most")
     choices = Counter(name for outcome in outcomes for name in outcome.faults)
     lines += _row("drawn", ", ".join(f"{name} {count(runs)}" for name, runs in sorted(choices.items())))
     reached = _sums(outcome.reached for outcome in outcomes)
@@ -96,6 +108,29 @@ def describe_failure(outcome: Outcome) -> list[str]:
     if outcome.tail:
         lines += ["", "the last events before the first violation:", *(f"  {line}" for line in outcome.tail)]
     return lines
+
+
+def _phase_table(phases: Sequence[Phase]) -> list[str]:
+    """Returns the table of the phases and their sides, between empty lines."""
+    if not phases:
+        return []
+    omitted = len(phases) - PHASES_MAX
+    rows: list[Sequence[str]] = [story.COLUMNS]
+    for phase in [*phases[: PHASES_MAX - 1], phases[-1]] if omitted > 0 else phases:
+        titles = textwrap.wrap(phase.title, _TITLE_COLUMNS, break_on_hyphens=False, max_lines=3)
+        cells = (row[1:] for row in story.phase_rows(phase))
+        rows += ((title, *rest) for title, rest in zip_longest(titles, cells, fillvalue=""))
+    widths = [max(map(len, column)) for column in zip_longest(*rows, fillvalue="")]
+    formats = [
+        f"{'<' if name in story.TEXT_COLUMNS else '>'}{n}"
+        for name, n in zip(story.COLUMNS, widths, strict=True)
+    ]
+    lines = [f"  {'  '.join(map(format, row, formats))}".rstrip() for row in rows]
+    if omitted > 0:
+        lines.insert(-1, f"  ({noun(omitted, 'more phase')}; see --html or --json)")
+    if story.has_expected_refusals(phases):
+        lines.append(f"  {story.FINAL_CHECK}")
+    return ["", *lines, ""]
 
 
 def _verdict(outcome: Outcome) -> str:

@@ -18,7 +18,7 @@ Some clients request special kinds of allocation:
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from random import Random
@@ -251,6 +251,24 @@ class Clients:
         client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=options.network)
         self.active[client.key] = client
         return self._send_first_request(client, options, ClientBehaviour())
+
+    def add_pod(self, node: str, pod: str, done: Callable[[bool], None]) -> None:
+        """Sends one request for a member of `Pods`, which does its own retries. See `pods.Runtime`."""
+        machine, pool = self.world.machines[node], self.client_pools()[0]
+        client = self.active[pod] = Client(machine, pod, durable=False, pool=pool.name, network=pool.network)
+        request = Allocate(pod, wants=(Want(pools=(pool.name,)),), at=1 + int(self.world.now))
+
+        def on_response(response: Response | None) -> None:
+            if isinstance(response, Allocated):
+                self._handle_response(client, request, response)
+            done(isinstance(response, Allocated))
+
+        self.world.ask(machine, request, on_response)
+
+    def delete_pod(self, pod: str) -> None:
+        """Releases the address of a member of `Pods`, unless the pod has ended with its host."""
+        if pod in self.active:
+            self.leave(self.active[pod])
 
     def _send_first_request(
         self, client: Client, options: RequestOptions, behaviour: ClientBehaviour

@@ -327,7 +327,7 @@ class World:
 
     def ask(self, machine: Machine, request: Allocate | Release, callback: ResponseCallback) -> int:
         """
-        Sends a client request to a running daemon, and returns the request number.
+        Sends a client request to a daemon, and returns the request number. It fails if the daemon is down.
 
         The request and its result are also reported to the checkers.
         """
@@ -363,7 +363,10 @@ class World:
             ):
                 self.on_name_allocated(machine)
 
-        machine.ask(number, request, on_result)
+        if machine.running:
+            machine.ask(number, request, on_result)
+        else:
+            on_result(None)
         return number
 
     def change(self, machine: Machine, request: ChangePool, callback: ResponseCallback) -> None:
@@ -399,7 +402,7 @@ class World:
     def cancel(self, machine: Machine, number: int) -> None:
         """Disconnects the client that is waiting for a request."""
         machine.cancel(number)
-        self.emit(Abandoned(self.now, number))
+        self.emit(Abandoned(self.now, number, by_client=True))
 
     def report_lost_records(
         self, machine: Machine, *, older: bool = False, isolated: bool = False, cause: str = ""

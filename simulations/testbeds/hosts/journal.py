@@ -39,6 +39,8 @@ class Journal:
         """The number of allocation requests that failed, keyed by reason."""
         self.facts_count = 0
         self.marks: list[Mark] = []
+        self.on_mark: Callable[[Mark], None] = lambda _mark: None
+        """Called for each new mark."""
         self.tail: tuple[str, ...] = ()
         """The facts leading up to the first violation. Empty if there was no violation."""
         self._open_marks: set[int] = set()
@@ -77,6 +79,7 @@ class Journal:
         with self.lock:
             now = self.now
             self.marks.append(Mark(kind, now, now if lasting else None, tuple(machines), text))
+            self.on_mark(self.marks[-1])
             if lasting:
                 self._open_marks.add(len(self.marks) - 1)
 

@@ -24,6 +24,7 @@ from random import Random
 from cni.codes import Code
 from ring.address import Range, parse_address
 from simulations.simulator.facts import Abandoned, KeyAllocated, KeyReleased, KeyRequested, PowerLost, Refused
+from simulations.simulator.workloads.pods import TICK_S, Pods
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.host import Host, Pod, addresses_in
 from simulations.testbeds.hosts.journal import Journal
@@ -91,7 +92,8 @@ class Clients:
         self._rng = rng
         self._lab = lab
         self._demand = _Demand()
-        self._next_add_at = 0.0
+        self._next_add_at = self._next_tick_at = 0.0
+        self._population: Pods | None = None
         self._pods: dict[str, tuple[Host, Pod]] = {}
         """The pods that hold addresses, each with its host, keyed by container ID."""
         self._deletions: list[tuple[float, str]] = []
@@ -110,7 +112,7 @@ class Clients:
         with self._changed:
             self._demand = _Demand(adds_per_s, hold_s, tuple(at))
             self._schedule_next_add()
-            self._changed.notify()
+            self._changed.notify_all()
 
     def burst(self, number: int, at: Sequence[str]) -> int:
         """
@@ -128,6 +130,29 @@ class Clients:
         with self._changed:
             names = [container for container, (host, _) in self._pods.items() if not at or host.name in at]
         list(self._workers.map(self._delete, names))
+
+    def create_pods(self, rng: Random) -> Pods:
+        """Returns an empty population of pods, which follows its schedule from now on."""
+        with self._changed:
+            self._population = Pods(self, lambda: self._journal.now, rng, self._changed)
+            self._changed.notify_all()
+            return self._population
+
+    def add_pod(self, node: str, pod: str, done: Callable[[bool], None]) -> None:
+        """Runs one ADD for a member of `Pods`, which does its own retries. See `pods.Runtime`."""
+
+        def add(host: Host, new: Pod) -> None:
+            is_served = self._run_add(host, new, host.power_failure_count)
+            with self._changed:
+                if is_served:
+                    self._pods[pod] = host, new
+                done(is_served)
+
+        self._submit(add, self._hosts[node], Pod(pod, None))
+
+    def delete_pod(self, pod: str) -> None:
+        """Runs DEL for a member of `Pods`."""
+        self._submit(self._delete, pod)
 
     def lose_power(self, host: Host) -> None:
         """Simulates a power failure, which kills the host's processes and pods."""
@@ -175,11 +200,16 @@ class Clients:
                 if pod.container in self._pods and addresses != tuple(sorted(pod.addresses))
             ]
 
+    def finish_calls(self) -> None:
+        """Waits until no scheduled call is in progress."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._busy_count)
+
     def stop(self) -> None:
         """Prevents any further calls from starting."""
         with self._changed:
             self._closing = True
-            self._changed.notify()
+            self._changed.notify_all()
 
     def close(self) -> None:
         """Prevents any further calls from starting, and waits for those in progress."""
@@ -203,11 +233,16 @@ class Clients:
         due = [self._deletions[0][0]] if self._deletions else []
         if self._demand.adds_per_s:
             due.append(self._next_add_at)
+        if self._population is not None:
+            due.append(self._next_tick_at)
         return min(due, default=float("inf")) - self._journal.now
 
     def _start_due_calls(self) -> None:
         """Starts every call that is due."""
         now = self._journal.now
+        if self._population is not None:
+            self._next_tick_at = now + TICK_S
+            self._population.advance()
         while self._deletions and self._deletions[0][0] <= now:
             self._submit(self._delete, heappop(self._deletions)[1])
         if self._demand.adds_per_s and self._next_add_at <= now:
@@ -232,6 +267,7 @@ class Clients:
     def _on_call_done(self, job: Future[object]) -> None:
         with self._changed:
             self._busy_count -= 1
+            self._changed.notify_all()
         error = None if job.cancelled() else job.exception()
         if error is not None and not self._closing:
             self._journal.report_violation("claim", f"the CNI plugin returned: {error!r}")
@@ -255,7 +291,7 @@ class Clients:
                 self._pods[pod.container] = host, pod
                 if hold_s is not None:
                     heappush(self._deletions, (self._journal.now + hold_s, pod.container))
-                    self._changed.notify()
+                    self._changed.notify_all()
         if not is_alive:
             self._run_del(host, pod)
         return is_alive
@@ -309,7 +345,7 @@ class Clients:
                     partial(KeyAllocated, request_id=number, addresses=addresses, immediate=False)
                 )
             else:  # the host lost power during the call, so the pod is gone
-                self._journal.record(partial(Abandoned, request_id=number))
+                self._journal.record(partial(Abandoned, request_id=number, by_client=True))
         if not is_alive:
             self._run_del(host, pod)
         return is_alive

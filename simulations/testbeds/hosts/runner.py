@@ -18,14 +18,18 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
+from random import Random
 from types import ModuleType
 
 from simulations import scenarios
 from simulations.checkers.bounded import quiet_s
-from simulations.simulator import landmarks
+from simulations.simulator import landmarks, user_cluster
 from simulations.simulator.outcome import Outcome, percentiles
+from simulations.simulator.plan import ClusterOptions
 from simulations.simulator.stage import UnsupportedError
+from simulations.simulator.user_cluster import UserCluster
 from simulations.sources import commit
 from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import remove_leftovers, why_unavailable
@@ -54,6 +58,7 @@ def play(
     nodes: int | None = None,
     minutes: float | None = None,
     seed: int = 0,
+    options: ClusterOptions | None = None,
     watch: Callable[[float], None] = lambda _: None,
 ) -> Outcome:
     """
@@ -68,6 +73,7 @@ def play(
         minutes: The duration, not counting the time to form the cluster and to settle. Defaults to the
             scenario's, limited to `MINUTES_MAX`.
         seed: The random seed for the clients' requests. Runs on real hosts are still not reproducible.
+        options: The user's cluster, which gets the production timings and is not scaled down.
         watch: A progress callback, which receives the elapsed fraction of the scenario, from 0 to 1.
 
     Raises:
@@ -75,6 +81,11 @@ def play(
         KeyboardInterrupt: the process received SIGINT or SIGTERM.
     """
     module = _load(scenario)
+    cluster = user_cluster.resolve(scenario, options, nodes, minutes) if options else None
+    pool, preset = scenarios.pool(module), PRESET
+    if options and cluster:
+        options = replace(options, partition_minutes=cluster.partition_s / 60)  # for the replay command
+        nodes, minutes, pool, preset = cluster.nodes, cluster.seconds / 60, cluster.pool, user_cluster.PRESET
     reason = why_unavailable()
     if reason is not None:
         raise UnsupportedError(f"real hosts are not available on this machine: {reason}")
@@ -85,15 +96,30 @@ def play(
         directory = Path(tempfile.mkdtemp(prefix=f"weaveipam-hosts-{os.getpid()}-"))
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
         segment = stack.enter_context(Segment())
-        stage = HostStage(_build_setting(module, nodes, minutes, seed, directory), segment, watch)
+        setting = Setting(
+            nodes=nodes or min(module.NODES, NODES_MAX),
+            seconds=60 * (minutes or min(module.MINUTES, MINUTES_MAX)),
+            pool=parse_pool({"name": "default", "ranges": [pool]}),
+            pool_text=f"default={pool}",
+            preset=preset,
+            rest_s=quiet_s(AllocationSettings.preset(preset)),
+            seed=seed,
+            directory=directory,
+            keyring=getattr(module, "KEYRING", None),
+            consensus=getattr(module, "CONSENSUS", False),
+            formed=getattr(module, "FORMED", True),
+        )
+        stage = HostStage(setting, segment, watch)
         stack.callback(stage.close)
         _note_scaled_down(stage, module, nodes, minutes)
-        _run_scenario(stage, module)
+        _run_scenario(stage, cluster or module, seed)
         stage.close()
         reached, tail = _count_landmarks(directory), stage.journal.tail
         if stage.journal.checkers.violations:
             tail = (*tail, f"the daemons' logs and data are in {_keep_directory(directory)}")
-        return _build_outcome(stage, scenario, seed, reached, tail, time.monotonic() - began)
+        outcome = _build_outcome(stage, scenario, seed, reached, tail, time.monotonic() - began)
+    replay = f"{outcome.replay} {shlex.join(options.arguments())}" if options else outcome.replay
+    return replace(outcome, replay=replay, cluster=user_cluster.describe(pool, preset, cluster))
 
 
 def _load(scenario: str) -> ModuleType:
@@ -115,25 +141,6 @@ def _load(scenario: str) -> ModuleType:
     return module
 
 
-def _build_setting(
-    module: ModuleType, nodes: int | None, minutes: float | None, seed: int, directory: Path
-) -> Setting:
-    pool = scenarios.pool(module)
-    return Setting(
-        nodes=nodes or min(module.NODES, NODES_MAX),
-        seconds=60 * (minutes or min(module.MINUTES, MINUTES_MAX)),
-        pool=parse_pool({"name": "default", "ranges": [pool]}),
-        pool_text=f"default={pool}",
-        preset=PRESET,
-        rest_s=quiet_s(AllocationSettings.preset(PRESET)),
-        seed=seed,
-        directory=directory,
-        keyring=getattr(module, "KEYRING", None),
-        consensus=getattr(module, "CONSENSUS", False),
-        formed=getattr(module, "FORMED", True),
-    )
-
-
 def _note_scaled_down(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
     """Notes in the outcome if the default limits make the run smaller than the scenario specifies."""
     if nodes is None and module.NODES > NODES_MAX:
@@ -144,10 +151,17 @@ def _note_scaled_down(stage: HostStage, module: ModuleType, nodes: int | None, m
         )
 
 
-def _run_scenario(stage: HostStage, module: ModuleType) -> None:
+def _run_scenario(stage: HostStage, script: ModuleType | UserCluster, seed: int) -> None:
     try:
         stage.open()
-        module.play(stage)
+        if isinstance(script, UserCluster):
+            pods = stage.clients.create_pods(Random(f"{seed}/pods"))
+            script.populate(stage, pods)
+            stage.begin_scenario()
+            script.play(stage, pods)
+        else:
+            stage.begin_scenario()
+            script.play(stage)
         stage.judge()
     except DaemonError as error:  # a daemon exited unexpectedly, or never became ready
         stage.journal.report_violation("liveness", str(error).partition(";")[0])
@@ -185,6 +199,9 @@ def _build_outcome(
         replay=shlex.join([*command, "--nodes", str(stage.nodes), "--minutes", minutes]),
         commit=commit(),
         tail=tail,
+        phases=stage.phases.phases(),
+        during_scenario=stage.phases.figures(),
+        guarantees=journal.checkers.guarantees.results(journal.checkers.violations),
         chart=chart,
     )
 

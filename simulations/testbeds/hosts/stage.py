@@ -9,6 +9,7 @@ the limitation in `unavailable` and continues.
 
 from __future__ import annotations
 
+import math
 import operator
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -22,6 +23,7 @@ from random import Random
 
 from simulations.checkers.convergence import disagreements
 from simulations.simulator.facts import DaemonExited, Departed, RecordsLost, RemovalRequested, View
+from simulations.simulator.phases import PhaseLog
 from simulations.simulator.pools import size_of
 from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.stage import UnsupportedError
@@ -101,7 +103,7 @@ class HostStage:
         self._setting = setting
         self._segment = segment
         self._watch = watch
-        self._ends_at = time.monotonic() + setting.seconds
+        self._ends_at = math.inf
         self._fast_polling_until = 0.0
         self._observed_at = 0.0
         self._hosts: dict[str, Host] = {}
@@ -118,6 +120,12 @@ class HostStage:
                 "pods have no network namespaces, because the bridge plugin is not installed"
             )
         self.watcher = Watcher(self._hosts, (setting.pool,), self.journal, segment.sent_bytes)
+        self.phases = PhaseLog(
+            lambda: self.journal.now, lambda: self._hosts, segment.sent_bytes, self.watcher.spells
+        )
+        """The phases of the run. Clients report from other threads, so hold the journal's lock to use it."""
+        self.journal.checkers.listeners.append(self.phases.on_fact)
+        self.journal.on_mark = self.phases.note_mark
         lab = segment.lab if has_bridge else None
         self.clients = Clients(self._hosts, self.journal, Random(f"{setting.seed}/clients"), lab)
         self.nodes = setting.nodes
@@ -144,7 +152,12 @@ class HostStage:
             for host in self._hosts.values():
                 host.daemon.wait_ready()
             self.settle()
+
+    def begin_scenario(self) -> None:
+        """Ends the cluster's formation."""
         self._ends_at = time.monotonic() + self.seconds
+        with self.journal.lock:
+            self.phases.begin_scenario()
 
     def close(self) -> None:
         """Kills all daemons and clients, and removes the namespaces. Safe to call more than once."""
@@ -211,6 +224,8 @@ class HostStage:
         ]
         text = " | ".join(" ".join(group) for group in groups)
         self._cut(pairs, (), f"split: {text}" if text else "every host is isolated")
+        with self.journal.lock:
+            self.phases.split(groups)
 
     def cut(self, sources: Sequence[str], targets: Sequence[str]) -> None:
         """Blocks all traffic from `sources` to `targets`, but not in the other direction."""
@@ -220,10 +235,14 @@ class HostStage:
             (*sources, *targets),
             f"all packets from {' '.join(sources)} to {' '.join(targets)} are dropped",
         )
+        with self.journal.lock:
+            self.phases.cut(sources, targets)
 
     def heal(self) -> None:
         """Removes all partitions and impairments."""
         self._segment.heal()
+        with self.journal.lock:
+            self.phases.heal()
         self.journal.end("cut")
         self.journal.end("slow")
         self._fast_polling_until = time.monotonic() + FAST_POLLING_S
@@ -488,7 +507,10 @@ class HostStage:
         left. When the cooldowns have expired, it must be possible to allocate every address again.
         """
         self.load(0.0, 0.0)
+        with self.journal.lock:
+            self.phases.begin_final_check()
         self.settle()
+        self.clients.finish_calls()
         self.clients.release(())
         self.run(self._setting.rest_s)
         views = self._observe(settled=True)
@@ -528,7 +550,11 @@ class HostStage:
                 )
                 self.journal.record(partial(DaemonExited, machine=name))
                 host.expected = False
-        return self.watcher.observe(self._connectivity(), settled=settled)
+        reach = self._connectivity()
+        views = self.watcher.observe(reach, settled=settled)
+        with self.journal.lock:
+            self.phases.compare(views, reach)
+        return views
 
     def _problems(self, views: dict[str, View]) -> list[str]:
         """Returns the reasons why the cluster does not count as converged yet."""

@@ -69,4 +69,13 @@ def test_no_checker_is_left_out() -> None:
     modules = {path.stem for folder in checkers.__path__ for path in Path(folder).glob("*.py")}
 
     assert len(set(names)) == len(names)
-    assert modules == {*names, "__init__", "base", "all_checkers", "spans", "acknowledged", "electorate"}
+    assert modules == {
+        *names,
+        "__init__",
+        "base",
+        "all_checkers",
+        "spans",
+        "acknowledged",
+        "electorate",
+        "guarantees",
+    }

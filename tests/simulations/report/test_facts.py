@@ -6,9 +6,10 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from simulations.report.facts import (
+    render_checks,
     render_command,
     render_counts,
-    render_faults_and_states,
+    render_details,
     render_key_figures,
     render_last_events,
     render_origin,
@@ -57,8 +58,8 @@ def test_reasons_go_from_the_commonest() -> None:
 def test_all_facts_are_there(make_outcome: Callable[..., Outcome]) -> None:
     """The report has the faults, their strengths, unavailable features, command, commit and numbers."""
     run = make_outcome()
-    assert "each machine every 40 s" in render_faults_and_states(run)
-    assert "netem is not in this kernel" in render_faults_and_states(run)
+    assert "each machine every 40 s" in render_details(run)
+    assert "netem is not in this kernel" in render_checks(run)
     assert "python -m simulations run --seed 17" in str(render_command(run.replay))
     assert run.commit in render_origin(run)
     assert run.trace_hash in render_origin(run)
@@ -73,8 +74,8 @@ def test_what_is_not_there_is_not_shown(make_outcome: Callable[..., Outcome]) ->
     )
     assert render_command("") is None
     assert render_last_events(()) is None
-    assert "No faults were injected" in render_faults_and_states(bare)
-    assert "Not supported" not in render_faults_and_states(bare)
+    assert "The seed chose nothing" in render_details(bare)
+    assert "Not supported" not in render_checks(bare)
     assert "the daemons always agreed" in render_key_figures(bare)
     assert "unknown" in render_origin(bare)
     assert "last 2 events" in str(render_last_events(("a", "b")))

@@ -14,6 +14,8 @@ import pytest
 from simulations.report import page, render
 from simulations.report.markup import VOID
 from simulations.simulator.outcome import Mark, Outcome, Violation
+from simulations.simulator.plan import Plan
+from simulations.simulator.run import run
 
 NASTY = """</script><img src=x onerror="alert('x')"> & ]]> \x00"""
 
@@ -237,3 +239,21 @@ def test_no_outcome_is_no_report() -> None:
     """Building a report without any outcome raises an error."""
     with pytest.raises(ValueError, match="needs an outcome"):
         render([])
+
+
+@pytest.mark.slow
+@pytest.mark.computes
+def test_a_report_begins_with_the_verdict_the_timeline_and_the_ring() -> None:
+    """The developers' counters come last, and are folded away."""
+    body = render([run(Plan(seed=1, scenario="split-two", nodes=2, minutes=0.2))]).partition("<body")[2]
+    parts = (
+        "invariants held",
+        "No pod had to wait",
+        "Timeline",
+        "Ownership of",
+        "in each phase",
+        "Responses",
+    )
+    places = [body.index(part) for part in (*parts, '<details class="developers">', "Rare states")]
+
+    assert places == sorted(places)

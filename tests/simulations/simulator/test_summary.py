@@ -49,7 +49,9 @@ def test_what_is_not_there_has_no_line(held: Outcome) -> None:
     """Missing values have no line."""
     bare = replace(held, convergence_seconds={}, faults={}, reached={})
 
-    assert ["allocations", "gossip", "ring", "trace"] == [line.split()[0] for line in summarize_run(bare)[1:]]
+    assert ["allocations", "gossip", "ring", "trace"] == [
+        line.split()[0] for line in summarize_run(bare) if line.startswith("  ")
+    ]
 
 
 def test_what_could_not_be_done_is_said(held: Outcome) -> None:

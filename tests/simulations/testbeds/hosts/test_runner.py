@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 
 from simulations.scenarios import cloned_image
+from simulations.simulator.plan import ClusterOptions, Plan
+from simulations.simulator.run import run
 from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, UnsupportedError
 from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import processes_in, why_unavailable
@@ -91,9 +93,28 @@ class TestRoot:
         assert outcome.allocations > 254  # the whole pool at the end, and a few addresses before
         assert (cut.text, cut.until is not None, dead > 0) == ("split: n1 | n2 n3", True, True)
         assert outcome.chart.samples[-1].opinions == 1
+        (partition,) = (phase for phase in outcome.phases if phase.title == "partition")
+        assert [side.nodes for side in partition.sides] == [("n1",), ("n2", "n3")]
+        assert outcome.allocations - outcome.figures.allocations >= 253
         assert min(outcome.chart.samples[-1].sent_bytes) > 1000
         assert (told == sorted(told), told[-1]) == (True, 1.0)
         assert left(os.getpid()) == []
+
+    @pytest.mark.nightly
+    @pytest.mark.timeout(600)
+    def test_a_users_cluster_behaves_as_in_virtual_time(self) -> None:
+        """The same pods wait on real hosts as in the simulator, give or take one."""
+        options = ClusterOptions(
+            pool="10.0.0.0/26", pods_per_node=10, turnover=0, sides=(2, 1), growth=(1, 3)
+        )
+        real = play("split-two", minutes=1, seed=1, options=options)
+        virtual = run(Plan(seed=1, scenario="split-two", minutes=1, cluster=options))
+        real_side, virtual_side = (outcome.phases[2].sides[1] for outcome in (real, virtual))
+
+        assert real.violations == ()
+        assert real.figures.allocations == virtual.figures.allocations == 20
+        assert real_side.delayed > 0
+        assert real_side.delayed == pytest.approx(virtual_side.delayed, abs=1)
 
     @pytest.mark.nightly
     def test_a_copied_disk_gives_no_address_twice(self, tmp_path: Path) -> None:

@@ -255,7 +255,7 @@ DEFECTS = (
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
         Mutation(WaitingClients.of_response, "(owner, request) in waiting.asked", "True"),
         caught_by="keys",
-        seed=69,
+        seed=40,
         nodes=3,
         minutes=0.1,
         faults=("late",),
@@ -440,7 +440,7 @@ DEFECTS = (
         "A statement of the present owner counts whatever its token: an old packet takes a change back.",
         Mutation(_wins, "new[2:] > old[2:]", "new[2:] > old[2:] or new.author == old.owner"),
         caught_by="ownership convergence uniqueness",
-        seed=13,
+        seed=12,
     ),
     defect(
         "merge-prefers-older",
@@ -493,7 +493,7 @@ DEFECTS = (
         "A member that is said to be dead does not contradict.",
         Mutation(Members._apply_own_rumour, "rumour.refutation + 1", "rumour.refutation"),
         caught_by="convergence",
-        seed=3,
+        seed=7,
     ),
     defect(
         "released-lease-kept-on-disk",
@@ -507,7 +507,7 @@ DEFECTS = (
         "A daemon that serves does not learn who owns what by anti-entropy.",
         Mutation(AntiEntropy.receive, "message.runs", "() if self._manager.serving else message.runs"),
         caught_by="convergence",
-        seed=7,
+        seed=10,
     ),
     defect(
         "repeat-answered-anew",

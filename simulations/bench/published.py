@@ -331,8 +331,15 @@ It can also measure larger clusters, network partitions and false failure detect
             text=(
                 "The one-way network latency is 0.3 ms, plus exponentially distributed jitter with a mean of"
                 " 0.2 ms, and the `preset` is `lan`. Traffic is UDP and TCP payload. Times are those of the"
-                " slowest run, and exclude CPU time. Idle traffic is measured with encryption, in a cluster"
-                " that has finished forming. Empty cells were not measured."
+                " slowest run, and exclude CPU time. A simulated disk occasionally stalls for seconds, and one"
+                " such node can determine a large cluster's result."
+                " Idle traffic is measured with encryption, in a cluster"
+                " that has finished forming. Empty cells were not measured.\n\n"
+                "Failure detection accounts for about 250 B/s of the idle traffic. With the rest, each node"
+                " [compares its records](../design/safety.md#why-owners-and-electors-agree) with those of the"
+                " electors. That repairs a replica which a crash or a delayed packet has left outdated, so"
+                " that a later disk failure neither loses a durable allocation nor revives a released one."
+                " Responding costs each elector about 2 kB/s at 1,000 nodes."
             ),
             across="Nodes",
             rows={

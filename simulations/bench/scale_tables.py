@@ -111,7 +111,8 @@ def _removal_rows(name: str, usable_bar_s: float | None) -> list[Summary]:
 
 
 _IDLE: Sequence[tuple[str, str, Fold, str, float | None]] = (
-    ("sent by each node", "sent_bytes_per_s", median, "B/s", 256.0),
+    # 256 B/s for failure detection, and 64 B/s for comparing the records with seven electors.
+    ("sent by each node", "sent_bytes_per_s", median, "B/s", 320.0),
     ("sent by the busiest node", "sent_bytes_per_s_max", median, "B/s", None),
     ("received by each node", "received_bytes_per_s", median, "B/s", None),
     ("packets sent by each node", "packets_per_s", median, "/s", None),

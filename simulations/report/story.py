@@ -20,7 +20,7 @@ def phase_rows(phase: Phase) -> Iterator[tuple[str, ...]]:
     head = phase.title, duration(phase.seconds)
     for side in phase.sides:
         refused = sum(side.refused.values())
-        wait = duration(side.longest_wait_seconds) if side.served or refused else ""
+        wait = duration(side.longest_wait_seconds) if side.longest_wait_seconds else ""
         ran_out_at = None if phase.part == "final-check" else side.ran_out_at
         ran_out = "" if ran_out_at is None else duration(ran_out_at - phase.at)
         yield *head, node_names(side.nodes) or "all", count(side.served), count(refused), wait, ran_out

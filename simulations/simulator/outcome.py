@@ -141,7 +141,7 @@ class Side:
     longest_wait_seconds: float
     """The longest time from a client's first request to its last response, which may be in a later phase."""
     ran_out_at: float | None
-    """When a request was first refused as `exhausted`, in seconds since the start of the run."""
+    """When the first request was sent that failed for lack of addresses, in seconds since the start."""
 
 
 Part: TypeAlias = Literal["formation", "scenario", "final-check"]

@@ -80,10 +80,11 @@ class PhaseLog:
         self._is_scripted = False
         self._cuts: list[tuple[frozenset[str], frozenset[str]]] = []
         self._is_impaired = False
+        self._last_mark: Mark | None = None
         self._healing: _OpenPhase | None = None
         """The phase that has ended a partition, until the daemons agree."""
-        self._requests: dict[int, tuple[str, _Tally]] = {}
-        """The key and the side of each pending allocation request."""
+        self._requests: dict[int, tuple[KeyRequested, _Tally]] = {}
+        """The pending allocation requests, each with its side."""
         self._waiting: dict[str, tuple[float, _Tally]] = {}
         """When and where each key that has no address yet was first requested."""
         self._runs_max = 0
@@ -103,9 +104,14 @@ class PhaseLog:
 
     def note_mark(self, mark: Mark) -> None:
         """Begins a phase if the mark describes a scripted fault of some hosts."""
-        if self._is_scripted and mark.kind in HOST_FAULTS:
-            self._is_impaired |= mark.kind == "slow"
-            self._begin("scenario", [f"{node_names(mark.machines) or 'all'}: {mark.text}"])
+        if not self._is_scripted or mark.kind not in HOST_FAULTS:
+            return
+        last = self._last_mark
+        if last and (last.kind, last.at) == (mark.kind, mark.at) and {*mark.machines} <= {*last.machines}:
+            return  # it only details the previous mark
+        self._last_mark, names = mark, node_names(mark.machines)
+        self._is_impaired |= mark.kind == "slow"
+        self._begin("scenario", [mark.text if names in mark.text else f"{names}: {mark.text}"])
 
     def split(self, groups: Sequence[Sequence[str]]) -> None:
         """Notes a call of `Stage.split`."""
@@ -185,7 +191,7 @@ class PhaseLog:
             case KeyRequested(is_allocation=True):
                 side = self._side_of(fact.machine, phase)
                 phase.has_requests = True
-                self._requests[fact.request_id] = fact.key, side
+                self._requests[fact.request_id] = fact, side
                 self._waiting.setdefault(fact.key, (fact.when, side))
             case KeyAllocated() | Refused() | Abandoned() if fact.request_id in self._requests:
                 self._count_response(fact, *self._requests.pop(fact.request_id))
@@ -202,8 +208,11 @@ class PhaseLog:
         phase.sides.append(_Tally((machine,)))  # it has joined during the partition
         return phase.sides[-1]
 
-    def _count_response(self, response: KeyAllocated | Refused | Abandoned, key: str, side: _Tally) -> None:
-        since, first_side = self._waiting.get(key, (response.when, side))
+    def _count_response(
+        self, response: KeyAllocated | Refused | Abandoned, request: KeyRequested, side: _Tally
+    ) -> None:
+        key = request.key
+        since, first_side = self._waiting.get(key, (request.when, side))
         wait_s = response.when - since
         first_side.longest_wait_s = max(first_side.longest_wait_s, wait_s)
         if isinstance(response, KeyAllocated) or (isinstance(response, Abandoned) and response.by_client):
@@ -215,8 +224,10 @@ class PhaseLog:
         reason = response.reason if isinstance(response, Refused) else "no-answer"
         side.refused[reason] += 1
         first_side.delayed.add(key)
-        if reason == "exhausted" and side.ran_out_at is None:
-            side.ran_out_at = round(response.when, 3)
+        # If the other owners seem to be alive but do not respond, the request times out instead.
+        has_none = isinstance(response, Refused) and (reason == "exhausted" or response.free_before == 0)
+        if has_none and (side.ran_out_at is None or request.when < side.ran_out_at):
+            side.ran_out_at = round(request.when, 3)
 
     # Results
 

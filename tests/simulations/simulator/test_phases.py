@@ -46,7 +46,7 @@ class CountingRuntime:
             self.results[side, is_served] += 1
             self.waits[pod] = world.now - self.asked_at[pod]
             if not is_served:
-                self.refused_at.setdefault(pod, world.now)
+                self.refused_at[pod] = self.asked_at[pod]
             done(is_served)
 
         self.stage.clients.add_pod(node, pod, count)

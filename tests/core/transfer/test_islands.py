@@ -14,11 +14,11 @@ from ring.address import Family, Range
 from ring.changes import coalesce, grant
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run, Token
-from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
+from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Pool, PoolRange, RingId
 from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.islands import ISLANDS_KEPT, Islands, receiver_of
+from weaveipam.core.transfer.islands import ISLANDS_KEPT, PIECES_MAX, Islands, receiver_of
 
 ME, YOU, SHE = Peer("me", 1), Peer("you", 1), Peer("she", 1)
 PEERS = (ME, YOU, SHE)
@@ -120,6 +120,26 @@ def test_excluded_addresses_are_given_away() -> None:
     blue = pool("blue", Range(0, 14), excluded=(Range(0, 1), Range(7, 8)))
 
     assert given_away(daemon(ring, blue)) == [(Range(0, 1), YOU), (Range(7, 10), YOU)]
+
+
+def test_an_excluded_address_stays_while_a_pod_has_it() -> None:
+    """Otherwise the grant would take the allocation away from the pod's node."""
+    local = daemon(ring_of((ME, 1), (YOU, 9)), pool("blue", Range(0, 10), excluded=(Range(0, 1),)))
+    assert given_away(local) == [(Range(0, 1), YOU)]
+    assigned = Assigned("blue", Family.V4, Range(0, 1), 24, None)
+    local.receive_allocation(Allocation("pod", "default", (assigned,), durable=False))
+
+    assert given_away(local) == []
+
+
+@pytest.mark.parametrize("pieces", [PIECES_MAX, PIECES_MAX + 1])
+def test_a_range_of_very_many_pieces_is_no_island(pieces: int) -> None:
+    """The work for one release must not grow with the pools and exclusions around it."""
+    ring = ring_of((ME, 2 * pieces), (YOU, 1), (ME, 999), (YOU, 1), (ME, 999))
+    holes = tuple(Range(at, at + 1) for at in range(0, 2 * pieces, 2))
+    local = daemon(ring, pool("blue", Range(0, 2 * pieces + 2000), excluded=holes))
+
+    assert bool(given_away(local)) == (pieces == PIECES_MAX)
 
 
 def test_islands_of_each_pool_slice_stay() -> None:

@@ -23,6 +23,12 @@ from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 
 ISLANDS_KEPT = 2
 """How many islands an owner keeps in each pool. With more, the ring would have too many ranges."""
+PIECES_MAX = 256
+"""
+The most pieces of pools that an island can contain.
+
+A range with more is no fragment, and examining it after every release would take too long.
+"""
 
 RingRange: TypeAlias = tuple[RingId, Range]
 """A range of addresses, with the ring that contains it."""
@@ -45,8 +51,8 @@ class Islands:
             Those of the islands that this daemon can spare, and the previously kept islands that they have
             displaced. The caller must pass the latter to a later call.
         """
-        blocks = cache(partial(own_blocks, self._local))
-        found = self._find(changed, blocks)
+        measure = cache(partial(self._measure, cache(partial(own_blocks, self._local))))
+        found = self._find(changed, measure)
         for island, sizes in found.items():
             for pool in sizes:
                 self._kept.setdefault((island[0], pool), set()).add(island)
@@ -54,7 +60,7 @@ class Islands:
         for ring, pool in {(ring, pool) for (ring, _), sizes in found.items() for pool in sizes}:
             limit = _islands_to_keep(self._local, self._local.pools[pool])
             if len(self._kept[ring, pool]) > limit:
-                current = self._find(self._kept[ring, pool], blocks)
+                current = self._find(self._kept[ring, pool], measure)
                 ranked = ((sizes[pool], island[1].size, island) for island, sizes in current.items())
                 self._kept[ring, pool] = {island for *_, island in nlargest(limit, ranked)}
                 displaced |= current.keys() - self._kept[ring, pool]
@@ -67,19 +73,25 @@ class Islands:
         return spare, sorted(displaced.difference(found))
 
     def _find(
-        self, ranges: Iterable[RingRange], blocks: Callable[[RingId], list[Range]]
+        self, ranges: Iterable[RingRange], measure: Callable[[RingId, Range], Counter[str] | None]
     ) -> dict[RingRange, Counter[str]]:
-        """Returns the transferable islands that overlap some ranges, each with its `_free_sizes`."""
-        found = {}
-        for ring, parts in sorted(by_ring(ranges).items()):
-            for addresses in _whole_ranges(self._local.rings[ring], self._local.me, parts):
-                sizes = _free_sizes(self._local, ring, addresses)
-                if sizes is None or self._is_home(ring, addresses) or any(map(addresses.meet, blocks(ring))):
-                    continue
-                # The address of a single released name is of no use to any other name, so it is never kept.
-                is_name = addresses.size == 1 and addresses.start in NAMES
-                found[ring, addresses] = Counter() if is_name else sizes
-        return found
+        """Returns the transferable islands that overlap some ranges, each with its sizes by pool."""
+        return {
+            (ring, addresses): sizes
+            for ring, parts in sorted(by_ring(ranges).items())
+            for addresses in _whole_ranges(self._local.rings[ring], self._local.me, parts)
+            if (sizes := measure(ring, addresses)) is not None
+        }
+
+    def _measure(
+        self, blocks: Callable[[RingId], list[Range]], ring: RingId, addresses: Range
+    ) -> Counter[str] | None:
+        """Returns an island's sizes in the pools that may keep it, or None if the range must stay."""
+        sizes = _free_sizes(self._local, ring, addresses)
+        if sizes is None or self._is_home(ring, addresses) or any(map(addresses.meet, blocks(ring))):
+            return None
+        # The address of a single released name is of no use to any other name, so it is never kept.
+        return Counter() if addresses.size == 1 and addresses.start in NAMES else sizes
 
     def _is_home(self, ring: RingId, addresses: Range) -> bool:
         areas = self._local.pools.areas_in(ring, addresses)
@@ -127,13 +139,14 @@ def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
 
 
 def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[str] | None:
-    """Counts a range's free, unreserved addresses by pool. Returns None if any address is not free."""
+    """Counts a range's free, unreserved addresses by pool. Returns None if the range is no island."""
     free: Counter[str] = Counter()
-    for pool_slice, piece in local.pools.areas_in(ring, addresses):
-        if local.pools.spaces[pool_slice].space.free_within(piece) != piece.size:
+    for number, (pool_slice, piece) in enumerate(local.pools.areas_in(ring, addresses)):
+        if number == PIECES_MAX or local.pools.spaces[pool_slice].space.free_within(piece) != piece.size:
             return None
         free[pool_slice.pool] += 0 if pool_slice.reserved else piece.size
-    return free
+    # A pod from before this daemon's removal can still have an address that has been excluded since.
+    return None if local.allocations.within(ring, addresses) else free
 
 
 def adjacent_runs(island: Range, ring: Ring) -> list[Run]:

@@ -500,3 +500,23 @@ def test_an_unsent_release_survives_a_decision_before_the_removal(three: Cluster
     three.run(5)
 
     assert held(three, "abc") == {}
+
+
+@pytest.mark.slow
+def test_a_reclaimed_allocation_of_a_snapshot_loses_to_its_successor(three: Cluster) -> None:
+    """The new identity has got the old address back from another node before it can read the records."""
+    (old,) = three.allocate("c", "", Allocate("vm", durable=True, at=1)).client_addresses
+    three.run(2)
+    snapshot = dict(three.hosts["c"].disk)
+    free(three, "c", "vm")
+    three.allocate("a", "", Allocate("pod", wants=(Want(family=old.family, within=(old.range,)),)))
+    free(three, "a", "pod")
+    new = three.allocate("c", "", Allocate("vm", durable=True, at=100)).client_addresses
+    three.run(2)
+    three.lose(NameRequest, of="c")
+    restore(three, "c", snapshot)
+    remove(three, "c", "a")
+    three.lose()
+    three.run(5)
+
+    assert held(three, "abc") == {"vm": new}

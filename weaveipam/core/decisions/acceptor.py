@@ -34,6 +34,7 @@ from weaveipam.core.decisions.inheritance import (
     holder_names,
     inherited_allocations,
     keep_newest,
+    possibly_outdated,
 )
 from weaveipam.core.decisions.names import ObsoleteRecords, may_obsolete_records, stores_records
 from weaveipam.core.protocol.codec import digest_key, run_digests
@@ -564,7 +565,7 @@ class Acceptor:
         adoption_steps = self.adoption.finish(now)
         before, name_space = self.state, self._local.pools.name_space()
         owners_before = dict(self.rings) if state.config.kept else {}
-        foreign_allocations = frozenset(self._local.foreign.all()) if state.config.kept else frozenset()
+        from_disk = possibly_outdated(self._local) if state.config.kept else frozenset()
         writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
         writes.append(self._change_state(state, now))
         follow_up: list[Step] = []
@@ -585,9 +586,7 @@ class Acceptor:
         for peer in sorted(donors.intersection(removed)):
             follow_up += forget_departed(self._local, peer, now)
         # Adopt the allocations that the decision has preserved. `inheritance.py` describes these steps.
-        inherited, deletions = keep_newest(
-            self._local, inherited, foreign_allocations, owners_before, removed, now
-        )
+        inherited, deletions = keep_newest(self._local, inherited, from_disk, owners_before, removed, now)
         holders = holder_names(self._local, inherited, owners_before, removed)
         follow_up += [*deletions, *self.adoption.begin(state.config, holders, gained, now)]
         # These writes must be atomic with the decision, because nothing would repeat them after a crash.

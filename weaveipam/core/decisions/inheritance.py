@@ -82,6 +82,15 @@ def inherited_allocations(
     return inherited
 
 
+def possibly_outdated(local: LocalState) -> frozenset[Allocation]:
+    """
+    Returns the allocations that an earlier identity may have made, and released since.
+
+    Most of them are foreign. But this daemon can reclaim an address before it has verified the allocation.
+    """
+    return frozenset((*local.foreign.all(), *local.allocations.receipts.unverified()))
+
+
 def keep_newest(
     local: LocalState,
     inherited: dict[int, Allocation],
@@ -100,8 +109,7 @@ def keep_newest(
     Args:
         local: The state of this daemon, after the decision.
         inherited: The result of `inherited_allocations`.
-        from_disk: The allocations that this daemon had before the decision without owning their addresses,
-            such as those made by an earlier identity.
+        from_disk: The result of `possibly_outdated` before the decision.
         owners: The rings before the decision.
         removed: The members that the decision has removed.
         now: Seconds on the monotonic clock.

@@ -4,7 +4,7 @@
  * `accept_ra = 2`.  So the devices that need advertisements get this value first.  Others do not, because
  * pods could send advertisements to them.
  *
- * `weaveipam routes` does the same (weaveipam/routing/forwarding.py), but a pod can start before it or
+ * `weaveipam routes` does the same (weaveipam/routing/pods/forwarding.py), but a pod can start before it or
  * without it.
  */
 

@@ -23,7 +23,7 @@ from simulations.simulator.world.world import Layout, World
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
 from weaveipam.core.protocol.requests.status import GetRing, RingView
 from weaveipam.core.protocol.values import RingId
-from weaveipam.routing.prefixes import Stretch, aggregate, merge_adjacent
+from weaveipam.routing.pods.prefixes import Stretch, aggregate, merge_adjacent
 
 NODES = 8
 POOL = "10.32.0.0/22"

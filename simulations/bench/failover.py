@@ -35,7 +35,7 @@ from simulations.testbeds.hosts.processes import cpu_s
 from simulations.testbeds.hosts.segments import UPLINK
 from weaveipam.kube.service_status import SERVICES as SERVICE_KIND
 from weaveipam.kube.service_status import Announced
-from weaveipam.routing.services.packets import ARP
+from weaveipam.routing.kernel.packets import ARP
 
 RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)

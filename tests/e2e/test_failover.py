@@ -20,7 +20,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from support.api_servers import empty_api_server
 from weaveipam.kube.service_status import SERVICES, Announced, Mode
-from weaveipam.routing.iptables import of_host
+from weaveipam.routing.kernel.iptables import of_host
 
 pytestmark = pytest.mark.root
 

@@ -23,7 +23,7 @@ from weaveipam.client.sync_transport import Transport
 from weaveipam.routing.check.forward_watch import SYNS_MIN, TABLE
 from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.transit import Sources
-from weaveipam.routing.owners import read
+from weaveipam.routing.pods.owners import read
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(why_unavailable() is not None, reason="no namespaces")]
 

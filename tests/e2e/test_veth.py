@@ -45,7 +45,7 @@ from simulations.testbeds.hosts.processes import Daemon
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing import state
-from weaveipam.routing.host_ports import HostPorts
+from weaveipam.routing.pods.host_ports import HostPorts
 from weaveipam.routing.state import State, StateFile
 from weaveipam.system.log import PlainLog
 

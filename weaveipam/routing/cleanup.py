@@ -8,18 +8,18 @@ from pathlib import Path
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing import pod_routes, tunnel_tracking
 from weaveipam.routing.check import forward_watch
-from weaveipam.routing.firewall import remove_rules
-from weaveipam.routing.iptables import IptablesError
-from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.nft_netlink import INET, delete_table
-from weaveipam.routing.route_table import RouteMark, delete_route, marked_tables, read_routes
+from weaveipam.routing.firewall.reconciler import remove_rules
+from weaveipam.routing.kernel.iptables import IptablesError
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.nft_netlink import INET, delete_table
+from weaveipam.routing.pods import pod_routes, tunnel_tracking
+from weaveipam.routing.pods.route_table import RouteMark, delete_route, marked_tables, read_routes
+from weaveipam.routing.pods.tunnel import delete_device
+from weaveipam.routing.pods.tunnel_addresses import key_of
 from weaveipam.routing.services.addresses import remove_all
 from weaveipam.routing.services.responder import remove_responder
 from weaveipam.routing.state import mark_removed
-from weaveipam.routing.tunnel import delete_device
-from weaveipam.routing.tunnel_addresses import key_of
 
 
 def undo(config: RoutesConfig) -> Iterator[str]:

@@ -21,23 +21,22 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.chains import Port
 from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
-from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.check.server import remove_socket, serve
-from weaveipam.routing.firewall import Firewall, FirewallInputs
-from weaveipam.routing.host import Host, ReconcileResult
-from weaveipam.routing.host_ports import HostPorts
-from weaveipam.routing.kernel_events import RouteEvents
-from weaveipam.routing.model import View
-from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.owners import OwnersWatch
-from weaveipam.routing.pod_routes import PodRoutes
+from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.model import Port, View
+from weaveipam.routing.pods.host import Host, ReconcileResult
+from weaveipam.routing.pods.host_ports import HostPorts
+from weaveipam.routing.pods.owners import OwnersWatch
+from weaveipam.routing.pods.pod_routes import PodRoutes
+from weaveipam.routing.pods.route_events import RouteEvents
+from weaveipam.routing.pods.tunnel_addresses import TunnelAddresses
+from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
+from weaveipam.routing.rounds import Rounds
 from weaveipam.routing.services.calico import tunnel_reports
 from weaveipam.routing.services.loop import Announcer
 from weaveipam.routing.state import State, StateFile
-from weaveipam.routing.tunnel_addresses import TunnelAddresses
-from weaveipam.routing.tunnel_tracking import TunnelTracking
 from weaveipam.system.log import PlainLog
 from weaveipam.system.notify import Notifier
 

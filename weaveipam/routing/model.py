@@ -1,23 +1,74 @@
-"""
-The data types of the routes process: routes, route changes, and the daemon's routing view.
-
-The routing view (`View`) describes the pools, the nodes, and which node owns which addresses. The module
-`owners` fetches it from the daemon, and `plan` computes from it the routes that this node needs.
-"""
+"""The data types that the parts of the routes process share. This module performs no I/O."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
-from typing import NamedTuple, TypeAlias
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
+from typing import Literal, NamedTuple, TypeAlias
 
 from ring.address import Family, Range
 
 Address: TypeAlias = IPv4Address | IPv6Address
 Prefix: TypeAlias = IPv4Network | IPv6Network
+Interface: TypeAlias = IPv4Interface | IPv6Interface
 
 TUNNEL_DEVICE = "weaveipam0"
+IPVS_DEVICE = "kube-ipvs0"
+"""The device on which kube-proxy puts all Service addresses in IPVS mode."""
+POD_DEVICES = "veth"
+"""The name prefix that `weaveipam-veth` and `ptp` give to the host's end of each pod's veth pair."""
+
+
+class Port(NamedTuple):
+    """A port of a node or Service."""
+
+    protocol: str
+    """`tcp`, `udp` or `sctp`."""
+    number: int
+
+
+ServicePorts: TypeAlias = Mapping[Address, Collection[Port]]
+"""The open ports of each Service address."""
+
+
+class Device(NamedTuple):
+    """A network interface."""
+
+    name: str = ""
+    number: int = 0
+    """The interface index."""
+
+
+class DeviceState(NamedTuple):
+    """A network interface, as the kernel describes it."""
+
+    name: str
+    number: int
+    hardware: str = ""
+    """The MAC address, or empty if the device does not use ARP."""
+    mtu: int = 0
+    reach: Literal["segment", "peer", "loopback", "nothing"] = "segment"
+    """Where the device leads. Only a segment uses a route's gateway, whereas a VPN's peer ignores it."""
+    is_up: bool = True
+    has_carrier: bool = True
+    port_of: Literal["", "bond", "other"] = ""
+    kind: str = ""
+    alias: str = ""
+    settings: Mapping[str, bytes] = {}
+    """Some attributes that are specific to the `kind`."""
+
+    @property
+    def can_reach_other_hosts(self) -> bool:
+        """Whether the device can lead to other hosts. `lo` and dummy devices only hold addresses."""
+        return self.reach in {"segment", "peer"}
+
+
+class DeviceAddress(NamedTuple):
+    """An address of this host, with its prefix length and the index of its device."""
+
+    interface: Interface
+    device: int
 
 
 class NodeRoute(NamedTuple):

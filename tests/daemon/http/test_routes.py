@@ -13,7 +13,7 @@ from ring.address import Family, Range
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.routing import GetRouting, MemberAddresses, RoutingView
 from weaveipam.core.protocol.values import Pool, PoolRange
-from weaveipam.routing.owners import read
+from weaveipam.routing.pods.owners import read
 
 PROMPT_S = 10.0
 """Far longer than an answer takes, and far shorter than a client without news waits."""

@@ -15,8 +15,8 @@ from simulations.testbeds.hosts.place import within
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Level
+from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.services.address_holder import AddressHolder
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice

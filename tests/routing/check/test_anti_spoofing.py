@@ -12,8 +12,8 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import UPLINK, Segments
 from weaveipam.routing.check.anti_spoofing import anti_spoofing_findings
-from weaveipam.routing.check.verdicts import Device
-from weaveipam.routing.underlay import SERVICE_METRIC
+from weaveipam.routing.kernel.addresses import SERVICE_METRIC
+from weaveipam.routing.model import Device
 
 pytestmark = [
     pytest.mark.root,

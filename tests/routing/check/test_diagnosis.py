@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from weaveipam.routing.check.allow_rules import NODES, Drop
-from weaveipam.routing.check.diagnosis import Facts, PathToAddress, RouteLookup, diagnose, packets
+from weaveipam.routing.check.diagnosis import Facts, PathToAddress, diagnose, packets
 from weaveipam.routing.check.findings import findings_of
-from weaveipam.routing.check.verdicts import Device
+from weaveipam.routing.kernel.routes import RouteLookup
+from weaveipam.routing.model import Device
 
 POOL = ip_network("10.32.0.0/16")
 UPLINK = RouteLookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))

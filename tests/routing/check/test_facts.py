@@ -14,14 +14,14 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing.chains import Port
 from weaveipam.routing.check.allow_rules import CLIENTS
 from weaveipam.routing.check.diagnosis import diagnose, packets
 from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.nftables import Nftables
-from weaveipam.routing.owners import read
+from weaveipam.routing.kernel.addresses import SERVICE_METRIC
+from weaveipam.routing.model import Port
+from weaveipam.routing.pods.owners import read
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.underlay import SERVICE_METRIC
 
 pytestmark = [
     pytest.mark.root,

@@ -6,7 +6,7 @@ from ipaddress import ip_network
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.inspection import AppliedRouting, is_relevant
-from weaveipam.routing.owners import read
+from weaveipam.routing.pods.owners import read
 
 
 def test_a_missing_pool_is_no_finding_beside_all_pools() -> None:

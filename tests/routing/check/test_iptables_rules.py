@@ -7,7 +7,8 @@ from ipaddress import ip_address
 import pytest
 
 from weaveipam.routing.check.iptables_rules import FilterTable
-from weaveipam.routing.check.verdicts import Device, Packet
+from weaveipam.routing.check.verdicts import Packet
+from weaveipam.routing.model import Device
 
 PACKET = Packet(
     "forward", ip_address("10.32.0.0"), ip_address("10.32.0.255"), "tcp", 80, Device("eth0"), Device("veth12")

@@ -18,7 +18,7 @@ from weaveipam.routing.check.kube_proxy import (
     lacks_rules,
     pod_prefixes,
 )
-from weaveipam.routing.owners import read
+from weaveipam.routing.pods.owners import read
 
 pytestmark = [
     pytest.mark.root,

@@ -14,7 +14,8 @@ import pytest
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
 from weaveipam.routing.check.nftables import Nftables
-from weaveipam.routing.check.verdicts import Device, Packet
+from weaveipam.routing.check.verdicts import Packet
+from weaveipam.routing.model import Device
 
 pytestmark = [
     pytest.mark.root,

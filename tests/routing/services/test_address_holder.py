@@ -20,17 +20,17 @@ from support.holding import V4, V6, Node, ip, local, remote
 from weaveipam.config.routes import RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
-from weaveipam.routing.kernel_events import LinkEvents
-from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.model import DeviceAddress
+from weaveipam.routing.pods.underlay import read_underlay
 from weaveipam.routing.services.address_holder import FULL_PASS_S, SETTLING_S, AddressHolder
-from weaveipam.routing.services.addresses import add_request, remove_all
+from weaveipam.routing.services.addresses import LinkEvents, add_request, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
 from weaveipam.routing.services.conflict_watch import FORGET_S, LASTING_S
 from weaveipam.routing.services.gratuitous_arp import announce_addresses
 from weaveipam.routing.services.interfaces import CARRIER_S, RECOVERY_S
-from weaveipam.routing.underlay import DeviceAddress, read_underlay
 from weaveipam.system.log import PlainLog
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]

@@ -9,7 +9,7 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from support.holding import V4, V6, ip, local
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing.netlink import Netlink, Request
+from weaveipam.routing.kernel.netlink import Netlink, Request
 from weaveipam.routing.services.interface_addresses import InterfaceAddresses
 from weaveipam.routing.services.interfaces import Interfaces
 

@@ -20,12 +20,12 @@ from support.holding import V4, V6, Node, ip, local
 from support.patience import PATIENCE_S
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.cleanup import undo_kernel
-from weaveipam.routing.nft_netlink import generation
+from weaveipam.routing.kernel.nft_netlink import generation
+from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
 from weaveipam.routing.services.gratuitous_arp import announce_addresses
 from weaveipam.routing.services.interfaces import ROUTES_S
-from weaveipam.routing.services.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
 from weaveipam.routing.services.probe_sockets import ProbeSockets
 from weaveipam.routing.services.responder import read_responding
 

@@ -8,10 +8,10 @@ from ipaddress import ip_address
 
 from weaveipam.cli.common import ask, note
 from weaveipam.integrations.migration.cluster import SourcePool
+from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.prefixes import prefix_of
-from weaveipam.routing.underlay import find_shadowed_route, read_underlay, why_unroutable
+from weaveipam.routing.pods.prefixes import prefix_of
+from weaveipam.routing.pods.underlay import find_shadowed_route, read_underlay, why_unroutable
 
 _REMEDY = (
     "It will not be routed. If pods use it, keep the old pod network, and use a live migration to move them "

@@ -19,12 +19,10 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.check.verdicts import Device
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.addresses import read_host_addresses
-from weaveipam.routing.services.interfaces import IPVS_DEVICE
-from weaveipam.routing.services.packets import ARP, ARP_PACKET, ETHERNET, IP, REPLY, REQUEST
+from weaveipam.routing.kernel.addresses import read_own_addresses
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, ETHERNET, IP, REPLY, REQUEST
+from weaveipam.routing.model import IPVS_DEVICE, Address, Device
 
 _NEIGHBOURS = Path("/proc/thread-self/net/arp")
 _COMPLETE = 0x2
@@ -46,7 +44,7 @@ def anti_spoofing_findings(announced: Mapping[Address, Device], nodes: Collectio
     if not announced or IPVS_DEVICE in dict(socket.if_nameindex()).values():
         return []
     with Netlink() as netlink:
-        own = read_host_addresses(netlink).own
+        own = read_own_addresses(netlink)
     reports = []
     for address, device in announced.items():
         subnets = (

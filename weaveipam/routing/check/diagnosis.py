@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 
 from weaveipam.config.cluster_facts import NO_STRICT_ARP, how_to_configure_proxy
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.chains import POD_DEVICES, Port
 from weaveipam.routing.check.allow_rules import (
     NODES,
     PODS,
@@ -26,11 +25,11 @@ from weaveipam.routing.check.allow_rules import (
     for_service_port,
     for_services,
 )
-from weaveipam.routing.check.verdicts import Device, Packet
-from weaveipam.routing.model import Address, Prefix
-from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES
+from weaveipam.routing.check.verdicts import Packet
+from weaveipam.routing.kernel.routes import MAIN_TABLE, RouteLookup
+from weaveipam.routing.model import POD_DEVICES, Address, Device, Port, Prefix
+from weaveipam.routing.pods.tunnel import DEVICE, OVERHEAD_BYTES
 
-MAIN_TABLE = 254
 _ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
 """
 The route protocols of routing daemons: zebra, bird, bgp, isis and ospf.
@@ -55,21 +54,6 @@ The fraction of its capacity at which the conntrack table counts as full.
 
 It is below 1, because entries constantly expire even while the table overflows.
 """
-
-
-class RouteLookup(NamedTuple):
-    """The result of a route lookup in the kernel, as with `ip route get`."""
-
-    device: Device = Device()
-    """The outgoing device, which has an empty name if there is no usable route."""
-    mtu: int = 0
-    source: Address | None = None
-    route: Prefix | None = None
-    table: int = MAIN_TABLE
-    protocol: int = 0
-    is_local: bool = False
-    is_blocked: bool = False
-    """Whether a `blackhole` or `prohibit` route or rule rejects the packet."""
 
 
 class PathToAddress(NamedTuple):

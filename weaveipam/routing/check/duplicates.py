@@ -7,25 +7,20 @@ update the caches of all neighbours.
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Collection
 from contextlib import closing, suppress
 from ipaddress import IPv4Address
 
-from pyroute2.netlink.rtnl import RTM_GETLINK
-
 from weaveipam.routing.check.diagnosis import Duplicate
+from weaveipam.routing.kernel.addresses import read_own_addresses
+from weaveipam.routing.kernel.links import read_link, read_links
+from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink, Request, attributes
-from weaveipam.routing.services.addresses import read_host_addresses
 from weaveipam.routing.services.probe_sockets import ProbeSockets
-from weaveipam.routing.underlay import read_link
 
 _PROBES, _GAP_S = 2, 0.06
 """The number of probes for each address, and the seconds to wait for a response to each."""
-_LINK_BYTES, _HARDWARE = 16, 1
-"""The size of `ifinfomsg`, and the attribute number `IFLA_ADDRESS`."""
 
 
 def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
@@ -39,15 +34,14 @@ def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
     """
     duplicates: set[Duplicate] = set()
     with Netlink() as netlink:
-        for interface, device in read_host_addresses(netlink).own:
+        for interface, device in read_own_addresses(netlink):
             if isinstance(interface.ip, IPv4Address) and interface.ip in nodes:
                 link = read_link(netlink, device)
-                if link is not None and link.is_segment:
+                if link is not None and link.reach == "segment":
                     with suppress(OSError):
-                        duplicates |= _probe(interface.ip, socket.if_indextoname(device))
+                        duplicates |= _probe(interface.ip, link.name)
         # Ignore this host's own replies, which occur if it has a second device on the segment.
-        links = netlink.read(Request(RTM_GETLINK, {})) if duplicates else ()
-        own_macs = {attributes(entry, _LINK_BYTES).get(_HARDWARE, b"").hex(":") for entry in links}
+        own_macs = {link.hardware for link in (read_links(netlink) if duplicates else ())}
     return sorted(duplicate for duplicate in duplicates if duplicate.hardware not in own_macs)
 
 

@@ -16,9 +16,9 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
-from weaveipam.routing.icmp import ECHO_FORMATS, checksum
+from weaveipam.routing.kernel.icmp import ECHO_FORMATS, checksum
+from weaveipam.routing.kernel.netlink import FAMILIES
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import FAMILIES
 
 SMALL_BYTES = 84
 """The default packet size of `ping`, including the IPv4 header."""

@@ -2,58 +2,34 @@
 
 from __future__ import annotations
 
-import errno
 import socket
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
-from typing import Any
-
-from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_GETROUTE
 
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.allow_rules import Drop
-from weaveipam.routing.check.diagnosis import (
-    FAR_CLIENTS,
-    NODES_MAX,
-    Facts,
-    PathToAddress,
-    RouteLookup,
-    ServicePort,
-)
+from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, ServicePort
 from weaveipam.routing.check.iptables_rules import FilterTable
 from weaveipam.routing.check.nftables import Nftables
-from weaveipam.routing.check.verdicts import Device, Packet
-from weaveipam.routing.iptables import PROGRAMS, Iptables, IptablesError, in_use
-from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.netlink import FAMILIES, Netlink, Request
+from weaveipam.routing.check.verdicts import Packet
+from weaveipam.routing.kernel.iptables import PROGRAMS, Iptables, IptablesError, in_use
+from weaveipam.routing.kernel.links import read_link
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.routes import RouteLookup, look_up, next_hops
+from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
+from weaveipam.routing.model import IPVS_DEVICE, Address, Device, Prefix, View
 from weaveipam.routing.services.addresses import HostAddresses, read_host_addresses
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.interfaces import IPVS_DEVICE
 from weaveipam.routing.services.responder import read_responding
-from weaveipam.routing.sysctls import device_sysctl, read_sysctl
-from weaveipam.routing.underlay import read_link
-from weaveipam.routing.uplinks import next_hops
 
 PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
 PORTS_MAX = 64
 """The most Service ports whose packets are traced through the firewalls."""
 _COUNTERS = Path("/proc/thread-self/net/netstat")
-_FIB_MATCH = {4: 0x3000, 6: 0x2000}
-"""
-Flags that request the matching route itself, by IP version. IPv4 needs an extra flag to report the table.
-"""
-_LOCAL = 2
-"""The route type `RTN_LOCAL`, which marks an address of this host."""
-_BLOCKED = frozenset({errno.EINVAL, errno.EACCES})
-"""
-The errors of a route lookup that hits a `blackhole` or `prohibit` route.
-
-Such a route belongs to another program, because weaveipam rejects packets with `unreachable` routes instead.
-"""
 _ARP_BY_DEVICE = (1, 2, 8)
 """The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
 _ATTEMPTS = 3
@@ -212,40 +188,6 @@ def _sample_paths(
         if prefix is not None:
             to_node = RouteLookup() if node is None else look_up(netlink, node, own)
             yield PathToAddress(piece.member, prefix, address, look_up(netlink, address), node, to_node)
-
-
-def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> RouteLookup:
-    """Asks the kernel how it routes this host's packets to an address, as `ip route get` does."""
-    fields = {"family": FAMILIES[address.version], "dst_len": address.max_prefixlen}
-    values = [("RTA_DST", str(address))]
-    if sender is not None and sender.version == address.version:  # policy rules can select a table by source
-        fields["src_len"] = sender.max_prefixlen
-        values.append(("RTA_SRC", str(sender)))
-    request = Request(RTM_GETROUTE, fields, values)
-    try:
-        used = netlink.get(request)
-        route = netlink.get(request._replace(fields={**fields, "flags": _FIB_MATCH[address.version]}))
-    except OSError as error:
-        return RouteLookup(is_blocked=error.errno in _BLOCKED)
-    index = used and used.get_attr("RTA_OIF")
-    link = index and netlink.get(Request(RTM_GETLINK, {"index": index}))
-    if not link or used is None or route is None:
-        return RouteLookup()
-    source = used.get_attr("RTA_PREFSRC")
-    return RouteLookup(
-        device=Device(link.get_attr("IFLA_IFNAME"), link["index"]),
-        mtu=_route_mtu(route) or link.get_attr("IFLA_MTU"),
-        source=ip_address(source) if source else None,
-        route=ip_network((address, route["dst_len"]), strict=False),
-        table=route.get_attr("RTA_TABLE") or route["table"],
-        protocol=route["proto"],
-        is_local=used["type"] == _LOCAL,
-    )
-
-
-def _route_mtu(route: Any) -> int | None:
-    metrics = route.get_attr("RTA_METRICS")
-    return None if metrics is None else metrics.get_attr("RTAX_MTU")
 
 
 def _is_strict(device: str) -> bool:

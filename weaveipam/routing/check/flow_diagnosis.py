@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from ring.address import Family
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo
-from weaveipam.routing.check.facts import look_up
 from weaveipam.routing.check.flows import SYN, Flow, Sample, send_flows
 from weaveipam.routing.check.packet_loss import SAMPLES, ProbeResult, judge_loss, judge_protocols
 from weaveipam.routing.check.transit import Sources, largest_ranges, random_addresses
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.routes import look_up
 from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.netlink import Netlink
 
 _ATTEMPTS = 10
 """How many probes test whether a protocol passes at all."""

@@ -19,9 +19,9 @@ from contextlib import ExitStack, suppress
 from typing import NamedTuple, TypeAlias
 
 from weaveipam.routing.check.echo import TCP_PORT, forbid_fragments
-from weaveipam.routing.icmp import ECHO_FORMATS
+from weaveipam.routing.kernel.icmp import ECHO_FORMATS
+from weaveipam.routing.kernel.netlink import FAMILIES
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import FAMILIES
 
 SYN = 0
 """The size that stands for a TCP SYN. A packet of any other size is a UDP datagram."""

@@ -14,11 +14,10 @@ from contextlib import suppress
 from itertools import product
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing import nft_netlink as nft
 from weaveipam.routing.check.nftables_rules import text
-from weaveipam.routing.model import Prefix
-from weaveipam.routing.netlink import FAMILIES, attributes
-from weaveipam.routing.nft_expressions import (
+from weaveipam.routing.kernel import nft_netlink as nft
+from weaveipam.routing.kernel.netlink import FAMILIES, attributes
+from weaveipam.routing.kernel.nft_expressions import (
     COUNTER,
     IP_FAMILY,
     IP_PROTOCOL,
@@ -28,6 +27,7 @@ from weaveipam.routing.nft_expressions import (
     equals,
     masked,
 )
+from weaveipam.routing.model import Prefix
 
 TABLE = "weaveipam-watch"
 SYNS_MIN = 5

@@ -21,15 +21,14 @@ from typing import TypeAlias
 from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
-from weaveipam.routing.chains import POD_DEVICES
 from weaveipam.routing.check.nftables import chain_rules, mapped_chains
 from weaveipam.routing.check.nftables_rules import Expression, data, loads_source, number, text
-from weaveipam.routing.iptables import Iptables, IptablesError, in_use
-from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.nft_netlink import generation
-from weaveipam.routing.pod_links import pod_device, read_parts
-from weaveipam.routing.services.addresses import read_host_addresses
+from weaveipam.routing.kernel.addresses import read_own_addresses
+from weaveipam.routing.kernel.iptables import Iptables, IptablesError, in_use
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.nft_netlink import generation
+from weaveipam.routing.model import POD_DEVICES, Address, Prefix, View
+from weaveipam.routing.pods.pod_links import pod_device, read_parts
 
 Detector: TypeAlias = Prefix | str
 """How kube-proxy recognizes pods: by a CIDR, or by an interface name. A name that ends in `+` is a prefix."""
@@ -152,7 +151,7 @@ def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
         return True
     names = dict(socket.if_nameindex())
     with Netlink() as netlink:
-        own = read_host_addresses(netlink).own
+        own = read_own_addresses(netlink)
     gateways = {
         names.get(assigned.device, "")
         for assigned in own

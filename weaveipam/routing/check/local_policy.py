@@ -16,7 +16,7 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.check.kube_proxy import TABLE, is_running, read_detector
 from weaveipam.routing.check.nftables import chain_rules, mapped_chains
-from weaveipam.routing.iptables import Iptables, IptablesError, in_use
+from weaveipam.routing.kernel.iptables import Iptables, IptablesError, in_use
 
 _DROPPED_PORT = re.compile(r' -d .*"(\S+) has no local endpoints"')
 _EXTERNAL_CHAIN = re.compile(r'"(\S+) (?:loadbalancer|external) IP".* -j KUBE-(?:EXT|FW)-(\w+)')

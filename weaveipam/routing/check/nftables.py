@@ -22,9 +22,8 @@ from weaveipam.routing.check.nftables_rules import (
     text,
 )
 from weaveipam.routing.check.verdicts import Hook, Packet, admits_other_clients, dropping_chain
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import attributes
-from weaveipam.routing.nft_netlink import (
+from weaveipam.routing.kernel.netlink import attributes
+from weaveipam.routing.kernel.nft_netlink import (
     DUMP,
     GET_CHAIN,
     GET_ELEMENT,
@@ -36,6 +35,7 @@ from weaveipam.routing.nft_netlink import (
     Connection,
     items,
 )
+from weaveipam.routing.model import Address
 
 _FAMILY_NAMES: Mapping[int, str] = {INET: "inet", 2: "ip", 10: "ip6"}
 _HOOKS: Mapping[int, Hook] = {1: "input", 2: "forward", 3: "output"}

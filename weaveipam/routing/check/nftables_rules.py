@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
 from weaveipam.routing.check.verdicts import Action, Packet, Step
-from weaveipam.routing.netlink import attributes
+from weaveipam.routing.kernel.netlink import attributes
 
 Bytes: TypeAlias = Sequence[int | None]
 """A byte string in which None stands for a byte whose value is unknown."""

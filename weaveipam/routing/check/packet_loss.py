@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.flows import SYN, Sample
-from weaveipam.routing.tunnel import DEVICE
+from weaveipam.routing.pods.tunnel import DEVICE
 
 COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500, 8896, 9000)
 """Typical MTUs of VPNs, clouds and DSL, which are tried if full-sized packets are lost."""

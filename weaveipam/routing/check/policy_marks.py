@@ -15,7 +15,7 @@ from contextlib import suppress
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.nftables import chain_rules
 from weaveipam.routing.check.nftables_rules import Expression, data, number
-from weaveipam.routing.iptables import IptablesError, in_use
+from weaveipam.routing.kernel.iptables import IptablesError, in_use
 from weaveipam.routing.model import Prefix
 
 _ALLOWED = 0x10000

@@ -24,15 +24,14 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.core.protocol.keys import node_key
 from weaveipam.routing.check.echo import SMALL_BYTES, Echo, measure
-from weaveipam.routing.check.facts import look_up
 from weaveipam.routing.check.flow_diagnosis import Path, judge_paths
 from weaveipam.routing.check.packet_loss import COMMON_MTUS, ProbeResult
 from weaveipam.routing.check.transit import Sources
-from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.netlink import Netlink, Request
-from weaveipam.routing.services.addresses import expiry_attributes
-from weaveipam.routing.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel_addresses
-from weaveipam.routing.underlay import DeviceAddress, address_request
+from weaveipam.routing.kernel.addresses import RT_SCOPE_HOST, address_request, expiry_attributes
+from weaveipam.routing.kernel.netlink import Netlink, Request
+from weaveipam.routing.kernel.routes import look_up
+from weaveipam.routing.model import Address, DeviceAddress, Prefix, View
+from weaveipam.routing.pods.tunnel import DEVICE, OVERHEAD_BYTES, find_device, tunnel_addresses
 
 LIFETIME_S = 40
 """Seconds for which a temporary address stays on `lo`. Its allocation lasts twice as long."""
@@ -42,7 +41,6 @@ _SMALLER_SIZES_TIMEOUT_S = 0.6
 """Seconds to wait for replies when smaller packet sizes are tried."""
 _ALLOCATE_S = 2
 """Seconds that the daemon may take to allocate a temporary address."""
-_HOST_SCOPE = 254
 
 
 class Prober:
@@ -203,5 +201,5 @@ def _add_to_loopback(address: Address) -> Request:
     """
     assigned = DeviceAddress(ip_interface(address), socket.if_nametoindex("lo"))
     return address_request(
-        RTM_NEWADDR, assigned, *expiry_attributes(LIFETIME_S, has_route=False), scope=_HOST_SCOPE
+        RTM_NEWADDR, assigned, *expiry_attributes(LIFETIME_S, has_route=False), scope=RT_SCOPE_HOST
     )

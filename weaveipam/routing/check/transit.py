@@ -16,9 +16,9 @@ from ipaddress import IPv4Address, IPv6Address
 from itertools import islice
 
 from ring.address import Family, Range
-from weaveipam.routing.check.facts import look_up
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.routes import look_up
 from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.netlink import Netlink
 
 REST_S = 4.2
 """Seconds after which Linux's default rate limits allow two more ICMP errors to the same address."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Literal, NamedTuple, TypeAlias
 
-from weaveipam.routing.model import Address, Prefix
+from weaveipam.routing.model import Address, Device, Prefix
 
 Hook: TypeAlias = Literal["input", "forward", "output"]
 Action: TypeAlias = Literal["accept", "drop", "return", "jump", "goto"]
@@ -21,14 +21,6 @@ _DEPTH_MAX = 32
 """A limit on nested jumps. The kernel forbids loops, but chains can change while they are being read."""
 _NAMED_MAX = 64
 """The most source addresses of a firewall that are traced. One with more is assumed to admit some."""
-
-
-class Device(NamedTuple):
-    """A network interface."""
-
-    name: str = ""
-    number: int = 0
-    """The interface index."""
 
 
 class Packet(NamedTuple):

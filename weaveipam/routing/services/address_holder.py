@@ -26,8 +26,8 @@ from typing import Any
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.model import IPVS_DEVICE, Address, DeviceAddress
 from weaveipam.routing.services.addresses import (
     read_host_addresses,
     read_leftovers,
@@ -38,11 +38,10 @@ from weaveipam.routing.services.claims import LIFETIME_S, Actions, Claims
 from weaveipam.routing.services.conflict_watch import ConflictWatch
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp, unsent_report
 from weaveipam.routing.services.interface_addresses import InterfaceAddresses
-from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE, Interfaces
+from weaveipam.routing.services.interfaces import SKIPPED_DEVICE, Interfaces
 from weaveipam.routing.services.ipvs import return_to_ipvs
 from weaveipam.routing.services.probe_sockets import AddressProber
 from weaveipam.routing.services.responder import Responder
-from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
 FULL_PASS_S = 300.0

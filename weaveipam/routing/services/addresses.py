@@ -9,34 +9,32 @@ a source address, and it expires unless it is renewed.
 from __future__ import annotations
 
 import errno
-import socket
-import struct
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from ipaddress import IPv4Interface
 from typing import NamedTuple
 
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_EXCL
-from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK
+from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_NEWADDR, RTM_NEWLINK
 
-from weaveipam.routing.model import Address, Prefix
-from weaveipam.routing.netlink import Netlink, Request, attributes
-from weaveipam.routing.underlay import (
-    IFADDR,
+from weaveipam.routing.kernel.addresses import (
+    IFA_F_PERMANENT,
     SERVICE_METRIC,
-    DeviceAddress,
     address_request,
     decode_address,
-    is_service_address,
+    expiry_attributes,
     read_addresses,
 )
+from weaveipam.routing.kernel.links import (
+    NO_ARP,
+    change_link,
+    decode_link,
+    delete_link,
+    read_link,
+    read_links,
+)
+from weaveipam.routing.kernel.netlink import Netlink, Request, Subscription
+from weaveipam.routing.model import Address, DeviceAddress, Prefix
 
-_CACHEINFO = 6
-_NO_DAD, _TENTATIVE, _PERMANENT, _NO_PREFIX_ROUTE = 0x02, 0x40, 0x80, 0x200
-_LIFETIMES = struct.Struct("=II8x")
-"""`ifa_cacheinfo`: the preferred and valid lifetimes in seconds."""
-_UP, _NO_ARP = 0x1, 0x80
-_IFINFO = struct.Struct("=4xi8x")
-_IFALIAS = 20
 _ALIAS = "addresses of Services, by weaveipam"
 """The interface alias that marks a device as created by weaveipam."""
 
@@ -133,14 +131,11 @@ def read_host_addresses(netlink: Netlink) -> HostAddresses:
     # The remaining lifetime of each Service address, whether it is usable, and how many of the host's own
     # addresses the kernel lists before it.
     states: dict[DeviceAddress, tuple[int, bool, int]] = {}
-    # Field 3 of the header is the scope, where 0 means global. Field 2 holds the flags.
-    for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
-        assigned = decode_address(entry)
-        if is_service_address(entry):
-            _, left_s = _LIFETIMES.unpack(attributes(entry, IFADDR.size)[_CACHEINFO])
-            states[assigned] = left_s, not IFADDR.unpack_from(entry)[2] & _TENTATIVE, len(result.own)
+    for entry in read_addresses(netlink):
+        if entry.is_service:
+            states[entry.assigned] = entry.left_s, True, len(result.own)
         else:
-            result.own.append(assigned)
+            result.own.append(entry.assigned)
     by_device: dict[int, list[tuple[int, Prefix]]] = {}
     for position, own in enumerate(result.own):
         if isinstance(own.interface, IPv4Interface):
@@ -180,7 +175,7 @@ def read_leftovers(
     ]
     if not suspects:
         return []
-    permanent = read_addresses(netlink, lambda entry: bool(IFADDR.unpack_from(entry)[2] & _PERMANENT))
+    permanent = [entry.assigned for entry in read_addresses(netlink) if entry.header.flags & IFA_F_PERMANENT]
     return [assigned for assigned in suspects if assigned in permanent]
 
 
@@ -188,14 +183,6 @@ def add_request(assigned: DeviceAddress, lifetime_s: int, *, has_route: bool) ->
     """Returns the request that adds or renews a Service address, with a prefix route if `has_route`."""
     values = expiry_attributes(lifetime_s, has_route=has_route)
     return address_request(RTM_NEWADDR, assigned, *values, ("IFA_RT_PRIORITY", SERVICE_METRIC))
-
-
-def expiry_attributes(lifetime_s: int, *, has_route: bool) -> list[tuple[str, object]]:
-    """Returns the attributes of an address that is deprecated from the start, and expires unless renewed."""
-    # Disable the kernel's duplicate address detection, because the probes of `claims` are much faster.
-    flags = _NO_DAD | (0 if has_route else _NO_PREFIX_ROUTE)
-    lifetimes = {"ifa_preferred": 0, "ifa_valid": lifetime_s, "cstamp": 0, "tstamp": 0}
-    return [("IFA_FLAGS", flags), ("IFA_CACHEINFO", lifetimes)]
 
 
 def remove_request(assigned: DeviceAddress) -> Request:
@@ -210,8 +197,7 @@ def ensure_dummy(netlink: Netlink, name: str) -> int:
     Raises:
         OSError: the kernel rejects a request.
     """
-    read = Request(RTM_GETLINK, {}, [("IFLA_IFNAME", name)])
-    link = netlink.get(read)
+    link = read_link(netlink, name)
     if link is None:
         try:
             netlink.apply(_create_request(name, "dummy"))
@@ -219,18 +205,18 @@ def ensure_dummy(netlink: Netlink, name: str) -> int:
             if error.errno != errno.EOPNOTSUPP:
                 raise
             netlink.apply(_create_request(name, "bridge"))  # a bridge without ports also drops all packets
-        link = netlink.get(read)
+        link = read_link(netlink, name)
         if link is None:
             raise OSError(errno.ENODEV, f"another program has deleted the device {name}")
-        netlink.apply(Request(RTM_NEWLINK, {"index": link["index"]}, [("IFLA_IFALIAS", _ALIAS)]))
-    if not link["flags"] & _UP:
-        netlink.apply(Request(RTM_NEWLINK, {"index": link["index"], "flags": _UP, "change": _UP}))
-    return int(link["index"])
+        change_link(netlink, link.number, ("IFLA_IFALIAS", _ALIAS))
+    elif not link.is_up:
+        change_link(netlink, link.number)
+    return link.number
 
 
 def _create_request(name: str, kind: str) -> Request:
     values = [("IFLA_IFNAME", name), ("IFLA_LINKINFO", {"attrs": [["IFLA_INFO_KIND", kind]]})]
-    return Request(RTM_NEWLINK, {"flags": _NO_ARP, "change": _NO_ARP}, values, NLM_F_CREATE | NLM_F_EXCL)
+    return Request(RTM_NEWLINK, NO_ARP, values, NLM_F_CREATE | NLM_F_EXCL)
 
 
 def remove_all(netlink: Netlink) -> Iterator[str]:
@@ -244,9 +230,34 @@ def remove_all(netlink: Netlink) -> Iterator[str]:
         for assigned in held:
             netlink.apply(remove_request(assigned), errno.EADDRNOTAVAIL)
         yield f"removed {len(held)} addresses of Services"
-    for entry in netlink.read(Request(RTM_GETLINK, {})):
-        if attributes(entry, _IFINFO.size).get(_IFALIAS) == f"{_ALIAS}\0".encode():
-            (index,) = _IFINFO.unpack_from(entry)
-            name = socket.if_indextoname(index)
-            netlink.apply(Request(RTM_DELLINK, {"index": index}), errno.ENODEV)
-            yield f"removed the device {name}"
+    for link in read_links(netlink):
+        if link.alias == _ALIAS:
+            delete_link(netlink, link.number)
+            yield f"removed the device {link.name}"
+
+
+class LinkEvents(Subscription):
+    """A subscription to changes of links and addresses."""
+
+    def __init__(self) -> None:
+        super().__init__()
+
+    def consume(self, devices: Collection[int], is_held: Callable[[DeviceAddress], bool]) -> bool:
+        """
+        Consumes the pending notifications, and returns whether any of them may affect `devices`.
+
+        A Service address counts only if it was removed although `is_held` is still true for it.
+        """
+        is_changed = False
+        for change in self.drain():
+            if change is None:
+                is_changed = True
+                continue
+            kind, _, _, _, entry = change
+            if kind not in {RTM_NEWADDR, RTM_DELADDR}:
+                is_changed |= decode_link(entry).number in devices
+            elif (address := decode_address(entry)).is_service:
+                is_changed |= kind == RTM_DELADDR and is_held(address.assigned)
+            else:
+                is_changed |= address.header.device in devices
+        return is_changed

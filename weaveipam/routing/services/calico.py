@@ -15,11 +15,9 @@ from ipaddress import IPv4Address, ip_address, ip_network
 from typing import Any, NamedTuple
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import TUNNEL_DEVICE, Address
+from weaveipam.routing.model import IPVS_DEVICE, TUNNEL_DEVICE, Address, DeviceAddress
 from weaveipam.routing.services.addresses import HostAddresses
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.interfaces import IPVS_DEVICE
-from weaveipam.routing.underlay import DeviceAddress
 
 _NEWEST = 2**32 - 1
 """

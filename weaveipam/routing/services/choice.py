@@ -5,8 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 
-from weaveipam.routing.chains import Port
-from weaveipam.routing.model import Address
+from weaveipam.routing.model import Address, Port
 from weaveipam.routing.services.node_probe import Target
 
 

@@ -11,8 +11,7 @@ from ipaddress import IPv4Address
 from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import Address
-from weaveipam.routing.services.packets import (
+from weaveipam.routing.kernel.packets import (
     ADVERTISEMENT,
     ALL_NODES,
     ARP,
@@ -28,7 +27,7 @@ from weaveipam.routing.services.packets import (
     multicast_hardware,
     ndp_packet,
 )
-from weaveipam.routing.underlay import DeviceAddress
+from weaveipam.routing.model import Address, DeviceAddress
 from weaveipam.system.log import PlainLog
 
 SEND_AT_S = (0.0, 0.5, 1.5, 3.0, 11.0)

@@ -12,8 +12,8 @@ import math
 from collections.abc import Collection, Iterable, Mapping
 from ipaddress import ip_interface
 
-from weaveipam.routing.model import Address, Prefix
-from weaveipam.routing.netlink import Netlink, encode_change
+from weaveipam.routing.kernel.netlink import Netlink, encode_change
+from weaveipam.routing.model import IPVS_DEVICE, Address, DeviceAddress, Prefix
 from weaveipam.routing.services.addresses import (
     HeldAddress,
     HostAddresses,
@@ -25,8 +25,7 @@ from weaveipam.routing.services.addresses import (
 )
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import LIFETIME_S, RENEWAL_S
-from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE, Interfaces
-from weaveipam.routing.underlay import DeviceAddress
+from weaveipam.routing.services.interfaces import SKIPPED_DEVICE, Interfaces
 
 
 class InterfaceAddresses:

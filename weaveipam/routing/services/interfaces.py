@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import math
 import re
-import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from ipaddress import IPv4Address
-
-from pyroute2.netlink.rtnl import RTM_GETLINK
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import Link, LinkState
-from weaveipam.routing.chains import POD_DEVICES
-from weaveipam.routing.model import TUNNEL_DEVICE, Address, Prefix
-from weaveipam.routing.netlink import Netlink, Request, attributes
-from weaveipam.routing.services.packets import ETHERNET
-from weaveipam.routing.sysctls import device_sysctl
-from weaveipam.routing.underlay import DeviceAddress, Interface, gateway_of, read_link_routes
+from weaveipam.routing.kernel.links import read_links
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.routes import RTN_UNICAST, RTPROT_KERNEL, RouteHeader, default_hops, dump_routes
+from weaveipam.routing.kernel.sysctls import device_sysctl
+from weaveipam.routing.model import (
+    IPVS_DEVICE,
+    POD_DEVICES,
+    TUNNEL_DEVICE,
+    Address,
+    DeviceAddress,
+    DeviceState,
+    Interface,
+    Prefix,
+)
 
 CARRIER_S = 3.0
 """Seconds without a carrier before a link counts as down. TCP connections survive a shorter outage."""
@@ -27,23 +32,11 @@ ROUTES_S = 30.0
 """The maximum seconds between reads of the routes. A read is costly, with a route for each node."""
 LINK_ROUTES_MAX = 16
 """The most on-link routes that a link reports."""
-IPVS_DEVICE = "kube-ipvs0"
-"""The device on which kube-proxy puts all Service addresses in IPVS mode."""
 SKIPPED_DEVICE = "dummy-lb0"
 """The device that replaces `service_device` for addresses that Calico could choose. Calico skips its name."""
 
 _POD_INTERFACE_PREFIXES = (POD_DEVICES, "cali", "lxc")
 """The name prefixes of pod interfaces: ours, Calico's and Cilium's."""
-_IFINFO = struct.Struct("=2xHiI4x")
-"""The hardware type, index and flags in an `ifinfomsg`."""
-_RUNNING, _CARRIER, _NO_ARP, _UP, _BOND_PORT = 0x40, 0x10000, 0x80, 0x1, 0x800
-"""`IFF_*` flags. The kernel clears `_RUNNING` up to a second later than `_CARRIER`."""
-_HARDWARE, _NAME, _MASTER = 1, 3, 10
-"""`IFLA_*` attribute numbers."""
-_DEVICE, _MULTIPATH = 4, 9
-"""`RTA_*` attribute numbers."""
-_NEXT_HOP = struct.Struct("=H2xi")
-"""The length and device index in an `rtnexthop`."""
 
 
 class Interfaces:
@@ -118,35 +111,45 @@ class Interfaces:
             OSError: the kernel rejects a request.
         """
         if now >= self._routes_read_at + ROUTES_S:
-            routes = read_link_routes(self._netlink, self._config.protocol)
-            hops, self._routes_read_at = list(_default_hops(routes.defaults)), now
+            routes = [*dump_routes(self._netlink, self._is_relevant, type=RTN_UNICAST)]
+            hops, self._routes_read_at = default_hops(routes), now
             self.gateways = tuple(dict.fromkeys(gateway for _, gateway in hops if gateway is not None))
             self._default = hops[0][0] if hops else self._default
-            self._note_subnets(routes.on_link, now)
+            self._note_subnets(
+                (
+                    (hop[0], it.prefix)
+                    for it in routes
+                    for hop in it.hops
+                    if it.prefix.prefixlen and not hop[1]
+                ),
+                now,
+            )
         addresses: dict[int, list[Interface]] = {}
         for assigned in own:
             addresses.setdefault(assigned.device, []).append(assigned.interface)
         indices, links, macs, ports = {}, {}, set(), set()
-        for entry in self._netlink.read(Request(RTM_GETLINK, {})):
-            kind, index, flags = _IFINFO.unpack_from(entry)
-            values = attributes(entry, _IFINFO.size)
-            name = values[_NAME].rstrip(b"\0").decode(errors="replace")
+        for device in read_links(self._netlink):
+            name, index, hardware = device[:3]
             indices[name] = index
-            hardware = values[_HARDWARE].hex(":") if kind == ETHERNET and not flags & _NO_ARP else ""
             macs.add(hardware)
-            if hardware and flags & _BOND_PORT:
+            if hardware and device.port_of == "bond":
                 ports.add(hardware)
             link = Link(name, tuple(addresses.get(index, ())), hardware, is_default=index == self._default)
-            is_port_or_pod = _MASTER in values or name.startswith(_POD_INTERFACE_PREFIXES)
+            is_port_or_pod = device.port_of or name.startswith(_POD_INTERFACE_PREFIXES)
             is_ours = name in {TUNNEL_DEVICE, IPVS_DEVICE, SKIPPED_DEVICE, self._config.service_device}
             if not is_ours and (link.networks or (not is_port_or_pod and (hardware or link.addresses))):
-                links[index] = self._with_state(self._with_routes(link, index), index, flags, now)
+                links[index] = self._with_state(self._with_routes(link, index), index, device, now)
         self.indices, self.links, self.hardware = indices, links, macs - {""}
         self.bond_ports = tuple(sorted(ports.difference(link.hardware for link in links.values())))
         self._recovered_at = {
             index: at for index, at in self._recovered_at.items() if index in links and now < at
         }
         self._down_at = {index: at for index, at in self._down_at.items() if index in links}
+
+    def _is_relevant(self, header: RouteHeader) -> bool:
+        is_configured = header.protocol not in {self._config.protocol, RTPROT_KERNEL}
+        is_subnet = is_configured and header.length > 0 and not header.is_single
+        return header.kind == RTN_UNICAST and (is_subnet or header.is_default)
 
     def _note_subnets(self, routes: Iterable[tuple[int, Prefix]], now: float) -> None:
         """Notes the on-link routes. A missing one stays for now, as a network manager may be replacing it."""
@@ -160,18 +163,18 @@ class Interfaces:
         routes = [subnet for subnet in subnets if subnet not in link.networks]
         return link._replace(routes=tuple(routes[:LINK_ROUTES_MAX]))
 
-    def _with_state(self, link: Link, index: int, flags: int, now: float) -> Link:
+    def _with_state(self, link: Link, index: int, device: DeviceState, now: float) -> Link:
         """Returns the link with its state, which is debounced with `CARRIER_S` and `RECOVERY_S`."""
         patterns = self._config.interfaces
         if patterns and not any(re.fullmatch(pattern, link.name) for pattern in patterns):
             return link._replace(state="unused")
         before, down_at = self.links.get(index, link), self._down_at.pop(index, now + CARRIER_S)
-        if not (flags & _RUNNING and flags & _CARRIER):
+        if not device.has_carrier:
             # Linux and network managers remove the addresses of such a link. Remember them, because the link
             # still belongs to the same segment.
             addresses = tuple(dict.fromkeys((*before.addresses, *link.addresses)))
             link = link._replace(addresses=addresses, routes=before.routes)
-            if flags & _UP and index in self.links and before.state != "down" and now < down_at:
+            if device.is_up and index in self.links and before.state != "down" and now < down_at:
                 self._down_at[index] = down_at
                 return link._replace(state=before.state)
             return link._replace(state="down")
@@ -179,15 +182,3 @@ class Interfaces:
             self._recovered_at[index] = now + RECOVERY_S
         state: LinkState = "recovering" if now < self._recovered_at.get(index, now) else "up"
         return link._replace(state=state)
-
-
-def _default_hops(routes: Iterable[dict[int, bytes]]) -> Iterator[tuple[int, Address | None]]:
-    """Yields the device index and the gateway of each next hop of the default routes, best route first."""
-    for values in routes:
-        if _DEVICE in values:
-            yield struct.unpack("=i", values[_DEVICE])[0], gateway_of(values)
-        rest = values.get(_MULTIPATH, b"")
-        while rest:
-            length, device = _NEXT_HOP.unpack_from(rest)
-            yield device, gateway_of(attributes(rest[:length], _NEXT_HOP.size))
-            rest = rest[length:]

@@ -16,9 +16,9 @@ from pathlib import Path
 
 from pyroute2.netlink.rtnl import RTM_NEWADDR
 
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.underlay import DeviceAddress, address_request
+from weaveipam.routing.kernel.addresses import address_request
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.model import Address, DeviceAddress
 
 _TABLE = Path("/proc/thread-self/net/ip_vs")
 _VIRTUAL_SERVER = re.compile(r"^(?:TCP|UDP|SCTP) +\[?([0-9A-Fa-f:]+)\]?:[0-9A-F]{4} ", re.MULTILINE)

@@ -18,8 +18,8 @@ from typing import NamedTuple
 from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
 from pyroute2.netlink.rtnl import RTM_DELNEIGH, RTM_GETNEIGH, RTM_NEWNEIGH
 
+from weaveipam.routing.kernel.netlink import Netlink, Request, attributes
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink, Request, attributes
 
 _PREFIX = IPv6Address("100::7765:6176:6500:0").packed[:13]
 _PROXY = {"family": socket.AF_INET6, "flags": 0x8}

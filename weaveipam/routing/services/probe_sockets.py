@@ -16,11 +16,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
-from weaveipam.routing.icmp import ECHO_FORMATS
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import FAMILIES
-from weaveipam.routing.services.node_probe import Channel, Prober
-from weaveipam.routing.services.packets import (
+from weaveipam.routing.kernel.icmp import ECHO_FORMATS
+from weaveipam.routing.kernel.netlink import FAMILIES
+from weaveipam.routing.kernel.packets import (
     ADVERTISEMENT,
     ARP,
     ARP_PACKET,
@@ -38,6 +36,8 @@ from weaveipam.routing.services.packets import (
     ndp_packet,
     solicited_group,
 )
+from weaveipam.routing.model import Address
+from weaveipam.routing.services.node_probe import Channel, Prober
 
 _TARGET, _OPTIONS = slice(48, 64), 64
 """The position of the target address, and the offset of the options, in an advertisement's IPv6 packet."""

@@ -15,9 +15,9 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from weaveipam.core.protocol.node_profile import Link
-from weaveipam.routing import nft_netlink as nft
+from weaveipam.routing.kernel import nft_netlink as nft
+from weaveipam.routing.kernel.netlink import Netlink, attributes
 from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import Netlink, attributes
 from weaveipam.routing.services import responder_rules as rules
 from weaveipam.routing.services.claims import LIFETIME_S, RENEWAL_S
 from weaveipam.routing.services.multicast import join_groups, set_groups

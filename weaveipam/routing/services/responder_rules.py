@@ -16,12 +16,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from weaveipam.routing import nft_expressions as nft
-from weaveipam.routing.icmp import ECHO_FORMATS
-from weaveipam.routing.model import Address
-from weaveipam.routing.netlink import FAMILIES
-from weaveipam.routing.nft_expressions import Field, Rule, assign, differs, equals, is_in
-from weaveipam.routing.nft_netlink import (
+from weaveipam.routing.kernel import nft_expressions as nft
+from weaveipam.routing.kernel import packets
+from weaveipam.routing.kernel.icmp import ECHO_FORMATS
+from weaveipam.routing.kernel.netlink import FAMILIES
+from weaveipam.routing.kernel.nft_expressions import Field, Rule, assign, differs, equals, is_in
+from weaveipam.routing.kernel.nft_netlink import (
     DELETE_ELEMENT,
     DELETE_TABLE,
     INET,
@@ -34,7 +34,7 @@ from weaveipam.routing.nft_netlink import (
     Attributes,
     Change,
 )
-from weaveipam.routing.services import packets
+from weaveipam.routing.model import Address
 
 TABLE, LEASE = "weaveipam", "lease"
 TABLE_FAMILIES = NETDEV, INET

@@ -1,0 +1,1 @@
+"""Maintains the iptables chains for pods and Services. Start with `reconciler`."""

@@ -1,0 +1,1 @@
+"""Reads and changes the kernel's links, addresses, routes and firewalls. Decisions are made elsewhere."""

@@ -1,0 +1,1 @@
+"""Routes the pod network. Start with `host`, which applies the routes that `plan` computes."""

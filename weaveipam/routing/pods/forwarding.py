@@ -1,0 +1,93 @@
+"""
+Enables IP forwarding, which a node needs even before its first pod, to relay or reject packets for pods.
+
+A host that forwards IPv6 ignores router advertisements, and deletes the routes that it learned from them,
+except on devices with `accept_ra = 2`. So the devices that depend on advertisements get that setting first.
+Other devices do not, because pods could send advertisements to them.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+
+from ring.address import Family
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.kernel.sysctls import NET_SYSCTLS
+from weaveipam.routing.model import TUNNEL_DEVICE
+from weaveipam.system.log import PlainLog
+
+_MOUNTED_SYSCTLS = Path("/host/proc/sys/net")
+"""Where the DaemonSet mounts the host's network sysctls, because `/proc/sys` is read-only in a container."""
+_FORWARDING_SYSCTLS = {4: "ipv4/ip_forward", 6: "ipv6/conf/all/forwarding"}
+_RTF_ADDRCONF = 0x40000
+"""The flag of a route that was learned from a router advertisement."""
+
+
+def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: PlainLog) -> None:
+    """
+    Enables forwarding where it is disabled, and never disables it. Logs the remedy if that fails.
+
+    Args:
+        versions: The IP versions to forward, 4 or 6.
+        uplinks: The indexes of the devices that lead to other nodes. They continue to accept router
+            advertisements, because their first one may not have arrived yet.
+        log: Receives each change and each failure.
+    """
+    settings = _writable_sysctls()
+    for version, sysctl in _FORWARDING_SYSCTLS.items():
+        name, report = f"net.{sysctl.replace('/', '.')}", None
+        try:
+            if version in versions and _read(settings / sysctl) == "0":
+                kept = _keep_advertisements(settings, uplinks) if sysctl.startswith("ipv6") else []
+                (settings / sysctl).write_text("1")
+                log(Report.info("forwarding-changed", setting=name, accept_ra=" ".join(kept)))
+        except OSError as error:
+            why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"
+            report = Report.warning("forwarding-off", why=why)
+        log.update(name, report)
+    # A new device inherits the setting of `default`. If this write fails, `check --network` reports the
+    # tunnel.
+    tunnel = settings / "ipv4" / "conf" / TUNNEL_DEVICE / "forwarding"
+    with suppress(OSError):
+        if Family.V4 in versions and _read(tunnel) == "0":
+            tunnel.write_text("1")
+
+
+def enable_proxy_arp(device: str) -> None:
+    """Enables proxy ARP on a pod's device as the CNI plugin does, for pods that an older plugin connected."""
+    settings = _writable_sysctls() / "ipv4"
+    with suppress(OSError):  # the pod is gone, or the sysctls are read-only
+        if _read(settings / "conf" / device / "proxy_arp") == "0":
+            (settings / "neigh" / device / "proxy_delay").write_text("0")
+            (settings / "conf" / device / "proxy_arp").write_text("1")
+
+
+def _writable_sysctls() -> Path:
+    return _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else NET_SYSCTLS
+
+
+def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:
+    """
+    Sets `accept_ra = 2` on the devices that rely on router advertisements.
+
+    Returns the names of the devices whose setting was changed.
+    """
+    routes = [line.split() for line in _read(Path("/proc/thread-self/net/ipv6_route")).splitlines()]
+    # Column 8 holds a route's flags in hexadecimal, and the last column is its device.
+    devices = {route[-1] for route in routes if int(route[8], 16) & _RTF_ADDRCONF}
+    devices.update(name for index, name in socket.if_nameindex() if index in uplinks)
+    changed = []
+    for device in sorted(devices):
+        folder = settings / "ipv6" / "conf" / device
+        with suppress(FileNotFoundError):  # the device is gone, or has no IPv6
+            if (_read(folder / "accept_ra"), _read(folder / "forwarding")) == ("1", "0"):
+                (folder / "accept_ra").write_text("2")
+                changed.append(device)
+    return changed
+
+
+def _read(path: Path) -> str:
+    return path.read_text().strip()

@@ -53,6 +53,12 @@ def test_rules_hold(copy: Path) -> None:
     ("module", "line", "contract"),
     [
         pytest.param("weaveipam/utils.py", "", "modules of weaveipam", id="stray-module"),
+        pytest.param(
+            "weaveipam/routing/kernel/links.py",
+            "import weaveipam.routing.check",
+            "routes process",
+            id="kernel-knows-check",
+        ),
         pytest.param("ring/helpers.py", "", "modules of ring", id="stray-module-in-ring"),
         pytest.param("ring/address.py", "import time", "never reach the world", id="clock-in-pure"),
         pytest.param(

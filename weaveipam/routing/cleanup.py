@@ -12,7 +12,8 @@ from weaveipam.routing.check import forward_watch
 from weaveipam.routing.firewall.reconciler import remove_rules
 from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.kernel.nft_netlink import INET, delete_table
+from weaveipam.routing.kernel.nft_schema import INET
+from weaveipam.routing.kernel.own_table import OwnTable
 from weaveipam.routing.pods import pod_routes, tunnel_tracking
 from weaveipam.routing.pods.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.pods.tunnel import delete_device
@@ -54,7 +55,7 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
         yield from remove_all(netlink)
         yield from remove_responder(netlink)
     for name in (tunnel_tracking.TABLE, forward_watch.TABLE):
-        if delete_table(INET, name):
+        if OwnTable(INET, name).remove():
             yield f"removed the nftables table {name}"
     try:
         if names := remove_rules():

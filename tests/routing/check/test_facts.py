@@ -16,8 +16,8 @@ from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.allow_rules import CLIENTS
 from weaveipam.routing.check.diagnosis import diagnose, packets
-from weaveipam.routing.check.facts import read_drops, read_facts
-from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.check.facts import read_facts
+from weaveipam.routing.check.firewalls import Nftables, read_drops
 from weaveipam.routing.kernel.addresses import SERVICE_METRIC
 from weaveipam.routing.model import Port
 from weaveipam.routing.pods.owners import read

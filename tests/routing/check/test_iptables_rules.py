@@ -6,8 +6,9 @@ from ipaddress import ip_address
 
 import pytest
 
-from weaveipam.routing.check.iptables_rules import FilterTable
+from weaveipam.routing.check.firewalls import iptables_drops
 from weaveipam.routing.check.verdicts import Packet
+from weaveipam.routing.kernel.iptables_rules import IptablesTable
 from weaveipam.routing.model import Device
 
 PACKET = Packet(
@@ -46,9 +47,11 @@ def test_the_chain_that_drops_is_named(policy: str, rules: list[str], chain: str
     """The dropping chain is named only if it drops the packet for all values of the unknown fields."""
     lines = [f"-P FORWARD {policy}", "-N X", *(f"-A {rule}" for rule in rules)]
 
-    assert chain == FilterTable("\n".join(lines)).dropping_chain(PACKET)
+    drops = iptables_drops(IptablesTable("\n".join(lines)), "iptables", [PACKET])
+
+    assert chain == next((drop.chain for _, drop in drops), None)
 
 
 def test_a_host_without_rules_drops_nothing() -> None:
     """A host without rules, or without iptables, drops nothing."""
-    assert FilterTable("").dropping_chain(PACKET) is None
+    assert [] == [*iptables_drops(IptablesTable(""), "iptables", [PACKET])]

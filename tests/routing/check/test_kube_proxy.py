@@ -12,12 +12,8 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.cluster_facts import HEALTH_PORT
-from weaveipam.routing.check.kube_proxy import (
-    flushed_findings,
-    kube_proxy_findings,
-    lacks_rules,
-    pod_prefixes,
-)
+from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
+from weaveipam.routing.kernel.proxy_rules import lacks_rules
 from weaveipam.routing.pods.owners import read
 
 pytestmark = [

@@ -14,6 +14,7 @@ from simulations.testbeds.hosts.segments import Segments
 from simulations.testbeds.kubernetes.programs import find, program
 from simulations.testbeds.waiting import wait_until
 from support.management import Kubectl
+from weaveipam.routing.check.kube_proxy import is_running
 from weaveipam.routing.check.local_policy import local_policy_findings
 
 pytestmark = [
@@ -64,6 +65,7 @@ def findings_with_proxy(kubeconfig: Path, *flags: str) -> list[str]:
             return [str(report.fields) for report in local_policy_findings([4, 6])]
         finally:
             proxy.kill()
+            wait_until(lambda: not is_running())  # a child that it has just forked keeps the port open
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pytest
 
 from simulations.testbeds.hosts.namespaces import Lab, why_unavailable
 from simulations.testbeds.hosts.place import within
-from weaveipam.routing.check.nftables import Nftables
+from weaveipam.routing.check.firewalls import Nftables
 from weaveipam.routing.check.verdicts import Packet
 from weaveipam.routing.model import Device
 
@@ -74,6 +74,8 @@ def kernel_drops(version: int) -> bool:
         "udp dport 6785 reject",
         "tcp dport 6785 drop; udp dport != 6785 accept",
         "udp dport 6000-7000 drop",
+        "udp dport < 6785 accept; udp dport > 6785 accept; udp dport <= 6785 udp dport >= 6785 drop",
+        "udp sport 49731 udp dport 6785 drop",
         "udp dport != 6000-7000 drop",
         "udp dport { 53, 6785 } accept",
         "udp dport != { 53, 6785 } accept",

@@ -3,19 +3,14 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
 
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.routing.check.allow_rules import Drop
 from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, ServicePort
-from weaveipam.routing.check.iptables_rules import FilterTable
-from weaveipam.routing.check.nftables import Nftables
-from weaveipam.routing.check.verdicts import Packet
-from weaveipam.routing.kernel.iptables import PROGRAMS, Iptables, IptablesError, in_use
 from weaveipam.routing.kernel.links import read_link
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import RouteLookup, look_up, next_hops
@@ -32,8 +27,6 @@ PORTS_MAX = 64
 _COUNTERS = Path("/proc/thread-self/net/netstat")
 _ARP_BY_DEVICE = (1, 2, 8)
 """The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
-_ATTEMPTS = 3
-"""How many times to try reading the nftables rules. A read fails if the rules change while it runs."""
 
 
 def read_facts(
@@ -193,43 +186,3 @@ def _sample_paths(
 def _is_strict(device: str) -> bool:
     """Returns whether a device's reverse path filter is strict."""
     return device_sysctl(device, "rp_filter") == 1
-
-
-def read_drops(nftables: Nftables, packets: Collection[Packet], *, force_reload: bool) -> dict[Packet, Drop]:
-    """
-    Returns where this host's firewalls drop each packet, as far as their rules can be read.
-
-    Packets that may pass are omitted. See `Nftables.drops` for `force_reload`.
-    """
-    drops: dict[Packet, Drop] = {}
-    for _ in range(_ATTEMPTS):
-        with suppress(OSError):
-            for packet, (table, chain) in nftables.drops(list(packets), force_reload=force_reload).items():
-                drops[packet] = Drop(table, chain, "firewalld" if table.endswith(" firewalld") else "")
-            break
-    variants = in_use()
-    for iptables in variants:
-        for version in {packet.source.version for packet in packets}:
-            rules = _filter_table(iptables, version)
-            program = PROGRAMS[version] + (f"-{iptables.variant}" if len(variants) > 1 else "")
-            for packet in packets:
-                if packet.source.version == version and (chain := rules.dropping_chain(packet) or ""):
-                    drops[packet] = Drop(program, chain, _manager(rules, chain), rules.passes_rules(packet))
-    return drops
-
-
-def _filter_table(iptables: Iptables, version: int) -> FilterTable:
-    """Reads the `filter` table. `iptables-save` is avoided, because it also reads kube-proxy's `nat`."""
-    with suppress(IptablesError):
-        return FilterTable(iptables.run(version, ["-t", "filter", "-S"]) or "")
-    return FilterTable("")
-
-
-def _manager(rules: FilterTable, chain: str) -> str:
-    """Returns the tool that manages the rules of a dropping chain: `firewalld`, `ufw` or an empty string."""
-    if rules.has("INPUT_ZONES"):
-        return "firewalld"
-    # ufw drops packets in its own chains, or through the policy of INPUT or OUTPUT. It adds no dropping rules
-    # to the FORWARD chain itself.
-    has_ufw = rules.has("ufw-user-input") or rules.has("ufw6-user-input")
-    return "ufw" if has_ufw and (chain.startswith("ufw") or chain in {"INPUT", "OUTPUT"}) else ""

@@ -26,12 +26,12 @@ from weaveipam.errors import REPORT_BUG
 from weaveipam.routing.check.anti_spoofing import anti_spoofing_findings
 from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
-from weaveipam.routing.check.facts import read_drops, read_facts
+from weaveipam.routing.check.facts import read_facts
 from weaveipam.routing.check.findings import findings_of
+from weaveipam.routing.check.firewalls import Nftables, read_drops
 from weaveipam.routing.check.forward_watch import ForwardWatch
 from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.local_policy import local_policy_findings
-from weaveipam.routing.check.nftables import Nftables
 from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings

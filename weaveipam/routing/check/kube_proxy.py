@@ -10,37 +10,19 @@ configuration in a different place, and only the rules show whether kube-proxy w
 
 from __future__ import annotations
 
-import re
 import socket
-import sys
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, suppress
-from ipaddress import ip_address, ip_network
-from typing import TypeAlias
+from contextlib import suppress
 
 from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
-from weaveipam.routing.check.nftables import chain_rules, mapped_chains
-from weaveipam.routing.check.nftables_rules import Expression, data, loads_source, number, text
 from weaveipam.routing.kernel.addresses import read_own_addresses
-from weaveipam.routing.kernel.iptables import Iptables, IptablesError, in_use
+from weaveipam.routing.kernel.iptables import IptablesError, in_use
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.kernel.nft_netlink import generation
+from weaveipam.routing.kernel.proxy_rules import lacks_rules, read_detector
 from weaveipam.routing.model import POD_DEVICES, Address, Prefix, View
 from weaveipam.routing.pods.pod_links import pod_device, read_parts
-
-Detector: TypeAlias = Prefix | str
-"""How kube-proxy recognizes pods: by a CIDR, or by an interface name. A name that ends in `+` is a prefix."""
-
-_MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
-_SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
-TABLE = "kube-proxy"
-_NOT_EQUAL = 1
-"""`NFT_CMP_NEQ`."""
-_INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
-"""`NFT_META_IIF` and `NFT_META_IIFNAME`."""
-_ADDRESS_BYTES = {4: 4, 6: 16}
 
 
 def pod_prefixes(view: View, routed: Sequence[Prefix]) -> list[Prefix]:
@@ -91,17 +73,6 @@ def _has_chain(version: int) -> bool:
     with suppress(IptablesError):
         return any(iptables.run(version, ["-t", "nat", "-S", "KUBE-SERVICES"]) for iptables in in_use())
     return False
-
-
-def lacks_rules(version: int) -> bool:
-    """Returns whether incoming packets reach no rules of kube-proxy, in any mode. False if unknown."""
-    try:
-        chains = [iptables.run(version, ["-t", "nat", "-S", "PREROUTING"]) for iptables in in_use()]
-        if not any(chains) or any("-j KUBE-SERVICES" in (rules or "") for rules in chains):
-            return False
-        return generation() is None or not chain_rules(version, TABLE, "services")
-    except (IptablesError, OSError):
-        return False
 
 
 def is_running() -> bool:
@@ -158,79 +129,3 @@ def _is_pod_interface(pattern: str, pods: Sequence[Prefix]) -> bool:
         if any(assigned.interface.ip in prefix for prefix in pods)
     }
     return any(name == stem or (pattern != stem and name.startswith(stem)) for name in gateways)
-
-
-def read_detector(version: int) -> Detector | None:
-    """Returns kube-proxy's detector for an IP version, in any proxy mode, or None if none can be found."""
-    for iptables in in_use():
-        with suppress(IptablesError):
-            if detector := _read_iptables(iptables, version):
-                return detector
-    with suppress(OSError):
-        return _read_nftables(version)
-    return None
-
-
-def _read_iptables(iptables: Iptables, version: int) -> Detector | None:
-    """
-    Reads the detector from kube-proxy's iptables rules.
-
-    IPVS mode has a single rule in KUBE-SERVICES, whereas iptables mode repeats it in each Service's chain.
-    """
-    rules = iptables.run(version, ["-t", "nat", "-S", "KUBE-SERVICES"]) or ""
-    if service := _SERVICE_CHAIN.search(rules):
-        rules = iptables.run(version, ["-t", "nat", "-S", service[1]]) or ""
-    match = _MASQUERADE.search(rules)
-    if match is None:
-        return None
-    return ip_network(match[2]) if match[1] == "s" else match[2]
-
-
-def _read_nftables(version: int) -> Detector | None:
-    """
-    Reads the detector from kube-proxy's nftables rules.
-
-    Newer releases have a single rule in `services`, whereas older ones repeat it in each Service's chain.
-    """
-    if detector := _find_in_chain(version, "services"):
-        return detector
-    with closing(mapped_chains(version, TABLE, "service-ips")) as chains:
-        service = next((chain for chain in chains if chain.startswith("service-")), None)
-    return _find_in_chain(version, service) if service else None
-
-
-def _find_in_chain(version: int, chain: str) -> Detector | None:
-    for rule in chain_rules(version, TABLE, chain):
-        if detector := _parse_rule(version, rule):
-            return detector
-    return None
-
-
-def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
-    """Returns the detector in a rule's `saddr !=` or `iif !=` match, or None if it has no such match."""
-    # A match consists of a load, an optional `bitwise` whose attribute 4 is the mask, and a `cmp` whose
-    # attributes 2 and 3 are the operator and the value.
-    load, mask = Expression("", {}), b""
-    for expression in rule:
-        name, values = expression
-        if name == "bitwise":
-            mask = data(values[4])
-        elif name != "cmp":
-            load, mask = expression, b""
-        elif number(values[2]) == _NOT_EQUAL:
-            return _parse_match(version, load, mask, data(values[3]))
-    return None
-
-
-def _parse_match(version: int, load: Expression, mask: bytes, value: bytes) -> Detector | None:
-    """Returns the detector that a comparison implements, or None if it compares something else."""
-    key = number(load.values.get(2, b""))  # the key of a `meta`
-    if loads_source(load, version):
-        # A prefix of whole bytes is encoded as a shorter value, without a mask.
-        length = int.from_bytes(mask).bit_count() if mask else 8 * len(value)
-        return ip_network((ip_address(value.ljust(_ADDRESS_BYTES[version], b"\0")), length))
-    if (load.name, key) == ("meta", _INTERFACE_NAME):
-        return text(value) if value.endswith(b"\0") else f"{text(value)}+"
-    if (load.name, key) == ("meta", _INTERFACE_INDEX):
-        return socket.if_indextoname(int.from_bytes(value, sys.byteorder))
-    return None

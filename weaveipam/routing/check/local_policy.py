@@ -14,12 +14,12 @@ from contextlib import suppress
 from weaveipam.config.cluster_facts import NO_POD_CIDR, how_to_configure_proxy
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
-from weaveipam.routing.check.kube_proxy import TABLE, is_running, read_detector
-from weaveipam.routing.check.nftables import chain_rules, mapped_chains
-from weaveipam.routing.kernel.iptables import Iptables, IptablesError, in_use
+from weaveipam.routing.check.kube_proxy import is_running
+from weaveipam.routing.kernel.iptables_rules import iptables_chain
+from weaveipam.routing.kernel.nftables_rules import mapped_chains, nftables_chain
+from weaveipam.routing.kernel.proxy_rules import TABLE, read_detector
+from weaveipam.routing.kernel.rules import DESTINATION, Field
 
-_DROPPED_PORT = re.compile(r' -d .*"(\S+) has no local endpoints"')
-_EXTERNAL_CHAIN = re.compile(r'"(\S+) (?:loadbalancer|external) IP".* -j KUBE-(?:EXT|FW)-(\w+)')
 _NFT_EXTERNAL_CHAIN = re.compile(r"external-\w+-([^/]+/[^/]+)/")
 
 
@@ -31,9 +31,7 @@ def local_policy_findings(versions: Iterable[int]) -> Iterator[Report]:
     for version in versions:
         if read_detector(version):
             continue
-        for iptables in in_use():
-            with suppress(IptablesError):
-                services.update(_dropped_by_iptables(iptables, version))
+        services.update(_dropped_by_iptables(version))
         with suppress(OSError):
             services.update(_dropped_by_nftables(version))
     if services:
@@ -44,17 +42,21 @@ def local_policy_findings(versions: Iterable[int]) -> Iterator[Report]:
         yield Report.warning("kube-proxy-without-pod-cidr", why=why)
 
 
-def _dropped_by_iptables(iptables: Iptables, version: int) -> list[str]:
+def _dropped_by_iptables(version: int) -> list[str]:
     """Returns the Services without a local endpoint, unless pods are exempt."""
-
-    def rules(table: str, chain: str) -> str:
-        return iptables.run(version, ["-t", table, "-S", chain]) or ""
-
-    if not (ports := _DROPPED_PORT.findall(rules("filter", "KUBE-EXTERNAL-SERVICES"))):
+    ports = [
+        rule.comment.split()[0]
+        for rule in iptables_chain(version, "filter", "KUBE-EXTERNAL-SERVICES")
+        if rule.comment.endswith(" has no local endpoints")
+        if any(match.reads(DESTINATION[version]) for match in rule.matches)
+    ]
+    if not ports:
         return []
     # With `masqueradeAll`, the exemption is the only trace of a pod CIDR. All Services have it, or none.
-    suffix = dict(_EXTERNAL_CHAIN.findall(rules("nat", "KUBE-SERVICES"))).get(ports[0])
-    if suffix is None or '"pod traffic for ' in rules("nat", f"KUBE-EXT-{suffix}"):
+    comments = f"{ports[0]} loadbalancer IP", f"{ports[0]} external IP"
+    targets = (it.target for it in iptables_chain(version, "nat", "KUBE-SERVICES") if it.comment in comments)
+    chain = next(targets, "").replace("KUBE-FW-", "KUBE-EXT-")
+    if not chain or any("pod traffic for " in it.comment for it in iptables_chain(version, "nat", chain)):
         return []
     return [port.partition(":")[0] for port in ports]
 
@@ -63,6 +65,6 @@ def _dropped_by_nftables(version: int) -> Iterator[str]:
     """Yields the Services whose external chain serves only the host, which it matches with `fib saddr`."""
     for chain in set(mapped_chains(version, TABLE, "service-ips")):
         if match := _NFT_EXTERNAL_CHAIN.match(chain):
-            rules = chain_rules(version, TABLE, chain)
-            if rules and all(rule[0].name == "fib" for rule in rules):
+            rules = nftables_chain(version, TABLE, chain)
+            if rules and all(any(it.reads(Field("fib")) for it in rule.matches) for rule in rules):
                 yield match[1]

@@ -8,21 +8,18 @@ first. If Calico uses nftables, it has its own table, which can run before kube-
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.check.nftables import chain_rules
-from weaveipam.routing.check.nftables_rules import Expression, data, number
-from weaveipam.routing.kernel.iptables import IptablesError, in_use
+from weaveipam.routing.kernel.iptables_rules import iptables_chain
+from weaveipam.routing.kernel.nftables_rules import nftables_chain
 from weaveipam.routing.model import Prefix
 
 _ALLOWED = 0x10000
 """kube-router rejects a pod's packets unless they have this mark. It is also Calico's default accept mark."""
 _FREE_BITS = 0x7FFC0000
 """The mark mask to suggest for Calico: its default without kube-router's two bits, limited to an int32."""
-_META_MARK, _BITWISE_XOR = 3, 5
 
 
 def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
@@ -42,23 +39,10 @@ def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
 
 def _calico_sets_mark(version: int) -> bool:
     with suppress(OSError):
-        return any(_added_mark(rule) & _ALLOWED for rule in chain_rules(version, "calico", "filter-FORWARD"))
+        rules = nftables_chain(version, "calico", "filter-FORWARD")
+        return any(rule.added_mark & _ALLOWED and not rule.matches for rule in rules)
     return False
-
-
-def _added_mark(rule: Sequence[Expression]) -> int:
-    """Returns the bits that a rule of the form `meta mark set mark or BITS` sets, or 0 for any other rule."""
-    parts = [part for part in rule if part.name != "counter"]
-    if [part.name for part in parts] != ["meta", "bitwise", "meta"]:
-        return 0
-    if number(parts[2].values[2]) != _META_MARK or _BITWISE_XOR not in parts[1].values:
-        return 0
-    return int.from_bytes(data(parts[1].values[_BITWISE_XOR]), sys.byteorder)
 
 
 def _has_kube_router(version: int) -> bool:
-    for iptables in in_use():
-        with suppress(IptablesError):
-            if "-j KUBE-ROUTER-FORWARD" in (iptables.run(version, ["-S", "FORWARD"]) or ""):
-                return True
-    return False
+    return any(rule.target == "KUBE-ROUTER-FORWARD" for rule in iptables_chain(version, "filter", "FORWARD"))

@@ -2,33 +2,34 @@
 Deletes the conntrack entries of flows that began while their NAT rule was missing.
 
 The kernel consults NAT rules only for the first packet of a flow. A UDP client that keeps sending from one
-port keeps its untranslated entry alive, and never gets a reply. The attribute numbers are from
+port keeps its untranslated entry alive, and never gets a reply. The attributes are from
 `linux/netfilter/nfnetlink_conntrack.h`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from functools import cache, partial
 from ipaddress import ip_address
 from typing import NamedTuple
 
 from weaveipam.routing.firewall.masquerade import is_masqueraded
 from weaveipam.routing.kernel.addresses import read_addresses
-from weaveipam.routing.kernel.netlink import FAMILIES, Netlink, attributes
-from weaveipam.routing.kernel.nft_netlink import DUMP, Connection
+from weaveipam.routing.kernel.netlink import FAMILIES, Netlink
+from weaveipam.routing.kernel.nft_netlink import Connection, Kind
+from weaveipam.routing.kernel.nft_schema import Object, Schema
 from weaveipam.routing.kernel.routes import look_up
+from weaveipam.routing.kernel.rules import IPS_DST_NAT, IPS_SRC_NAT
 from weaveipam.routing.model import POD_DEVICES, TUNNEL_DEVICE, Address, Port, Prefix
 
-_GET, _DELETE, _ACKNOWLEDGE, _NESTED = 1, 2, 0x4, 0x8000
-_ORIGINAL, _REPLY, _STATUS, _ID, _ZONE, _STATUS_MASK = 1, 2, 3, 12, 18, 26
-_SEEN_REPLY, _SNAT, _DNAT = 0x2, 0x10, 0x20
+_IP: Schema = {"v4_src": (1, bytes), "v4_dst": (2, bytes), "v6_src": (3, bytes), "v6_dst": (4, bytes)}
+_TUPLE: Schema = {"ip": (1, _IP), "proto": (2, {"num": (1, bytes), "src_port": (2, bytes)})}
+_KEY: Schema = {"tuple_orig": (1, _TUPLE), "id": (12, int), "zone": (18, bytes)}
+_FLOWS = Kind(
+    0, {**_KEY, "tuple_reply": (2, _TUPLE), "status": (3, int), "status_mask": (26, int)}, subsystem=1
+)
+_IPS_SEEN_REPLY = 0x2
 _PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
-
-
-class _Conntrack(Connection):
-    subsystem = 1
 
 
 class _Flow(NamedTuple):
@@ -91,21 +92,19 @@ def _local_addresses() -> dict[Address, set[int]]:
 
 
 def _delete_flows(version: int, is_stale: Callable[[_Flow], bool]) -> None:
-    family, mask = FAMILIES[version], _SEEN_REPLY | _SNAT
-    with _Conntrack() as reader, _Conntrack() as writer:
-        for _, entry in reader.request(_GET, family, {_STATUS: 0, _STATUS_MASK: mask}, DUMP):
+    mask = _IPS_SEEN_REPLY | IPS_SRC_NAT
+    with Connection() as reader, Connection() as writer:
+        for entry in reader.dump(_FLOWS, FAMILIES[version], status=0, status_mask=mask):
             # Older kernels ignore the filter of the request.
-            if not int.from_bytes(entry[_STATUS]) & mask and is_stale(_decode(entry)):
-                key = {number: entry[number] for number in (_ID, _ZONE) if number in entry}
-                key[_NESTED | _ORIGINAL] = entry[_ORIGINAL]
-                with suppress(FileNotFoundError):  # the entry has expired
-                    list(writer.request(_DELETE, family, key, _ACKNOWLEDGE))
+            if not entry["status"] & mask and is_stale(_decode(entry, version)):
+                # The response is not read, because this fails only if the entry has expired.
+                writer.send(
+                    _FLOWS.delete(FAMILIES[version], **{key: entry[key] for key in _KEY if key in entry})
+                )
 
 
-def _decode(entry: Mapping[int, bytes]) -> _Flow:
-    """Decodes an entry from its reply tuple, which has the addresses (1) and the protocol and ports (2)."""
-    reply = attributes(entry[_REPLY], 0)
-    destination, source = (ip_address(value) for _, value in sorted(attributes(reply[1], 0).items()))
-    transport = attributes(reply[2], 0)
-    port = Port(_PROTOCOLS.get(transport[1][0], ""), int.from_bytes(transport.get(2, b"")))
-    return _Flow(source, destination, port, bool(int.from_bytes(entry[_STATUS]) & _DNAT))
+def _decode(entry: Object, version: int) -> _Flow:
+    reply = entry["tuple_reply"]
+    destination, source = (ip_address(reply["ip"][f"v{version}_{end}"]) for end in ("src", "dst"))
+    port = Port(_PROTOCOLS.get(reply["proto"]["num"][0], ""), int.from_bytes(reply["proto"]["src_port"]))
+    return _Flow(source, destination, port, bool(entry["status"] & IPS_DST_NAT))

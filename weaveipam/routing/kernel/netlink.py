@@ -16,7 +16,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeAlias
 
-from pyroute2.netlink import NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, rtnl
+from pyroute2.netlink import (
+    NLM_F_ACK,
+    NLM_F_DUMP,
+    NLM_F_DUMP_INTR,
+    NLM_F_REQUEST,
+    NLMSG_DONE,
+    NLMSG_ERROR,
+    rtnl,
+)
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
 from pyroute2.netlink.rtnl.ndmsg import ndmsg
@@ -38,11 +46,10 @@ _MESSAGES: Mapping[int, Any] = {
     **dict.fromkeys((rtnl.RTM_NEWROUTE, rtnl.RTM_DELROUTE, rtnl.RTM_GETROUTE), rtmsg),
 }
 _ERROR = struct.Struct("=i")
-_ATTRIBUTE = struct.Struct("=HH")
+ATTRIBUTE = struct.Struct("=HH")
 _ATTRIBUTE_TYPE_MASK = 0x3FFF
 """The mask for an attribute's type number. The remaining bits are flags that describe its encoding."""
 _SOL_NETLINK, _NETLINK_CAP_ACK, _NETLINK_GET_STRICT_CHK = 270, 10, 12
-_NLM_F_DUMP_INTR = 0x10
 _RECEIVE_BYTES_MAX = 1 << 18
 _BATCH_MAX = 64
 """The most changes in one batch, so that their acknowledgements fit into a default-sized receive buffer."""
@@ -98,11 +105,11 @@ class Netlink(socket.socket):
             entries: list[bytes] = []
             is_consistent = True
             for kind, flags, payload in self._responses():
-                is_consistent = is_consistent and not flags & _NLM_F_DUMP_INTR
+                is_consistent = is_consistent and not flags & NLM_F_DUMP_INTR
                 if kind == NLMSG_DONE:
                     break
                 if kind == NLMSG_ERROR:
-                    raise _parse_error(payload) or OSError(
+                    raise parse_error(payload) or OSError(
                         errno.EPROTO, "the kernel did not send the requested list"
                     )
                 if keep(payload):
@@ -122,7 +129,7 @@ class Netlink(socket.socket):
         for kind, _, payload in self._responses():
             if kind != NLMSG_ERROR:
                 return payload
-            error = _parse_error(payload)
+            error = parse_error(payload)
             if error is not None and error.errno not in {errno.ENODEV, errno.ENOENT}:
                 raise error
             break
@@ -149,7 +156,7 @@ class Netlink(socket.socket):
             while len(responses) <= self._sequence - first:
                 for kind, _, number, _, payload in self._receive():
                     if kind == NLMSG_ERROR and number >= first:
-                        responses[number] = _parse_error(payload)
+                        responses[number] = parse_error(payload)
             results += [responses[number] for number in sorted(responses)]
         return results
 
@@ -235,20 +242,19 @@ def split_messages(data: bytes) -> Iterator[Entry]:
         position += length + -length % 4
 
 
-def attributes(entry: bytes, start: int = 0) -> dict[int, bytes]:
-    """
-    Returns the attributes of an entry by type number. They begin at the offset `start`.
-
-    Decoding them with pyroute2 takes fifty times as long.
-    """
-    values = {}
-    while start + _ATTRIBUTE.size <= len(entry):
-        length, number = _ATTRIBUTE.unpack_from(entry, start)
-        if length < _ATTRIBUTE.size:
+def split_attributes(entry: bytes, start: int = 0) -> Iterator[tuple[int, bytes]]:
+    """Yields the type number and the value of each attribute of an entry, from the offset `start`."""
+    while start + ATTRIBUTE.size <= len(entry):
+        length, number = ATTRIBUTE.unpack_from(entry, start)
+        if length < ATTRIBUTE.size:
             break
-        values[number & _ATTRIBUTE_TYPE_MASK] = entry[start + _ATTRIBUTE.size : start + length]
+        yield number & _ATTRIBUTE_TYPE_MASK, entry[start + ATTRIBUTE.size : start + length]
         start += length + -length % 4
-    return values
+
+
+def attributes(entry: bytes, start: int = 0) -> dict[int, bytes]:
+    """Returns the attributes of an entry by type number. pyroute2 takes fifty times as long."""
+    return dict(split_attributes(entry, start))
 
 
 def integer(value: bytes | None) -> int:
@@ -261,7 +267,7 @@ def string(value: bytes | None) -> str:
     return (value or b"").rstrip(b"\0").decode(errors="surrogateescape")
 
 
-def _parse_error(payload: bytes) -> OSError | None:
+def parse_error(payload: bytes) -> OSError | None:
     """Returns the error in an `NLMSG_ERROR` payload, or None if the message acknowledges success."""
     code = -_ERROR.unpack_from(payload)[0]
     return OSError(code, os.strerror(code)) if code else None

@@ -1,109 +1,107 @@
 """
-Builds nftables expressions for `nft_netlink`. This module performs no I/O.
+Builds the rules of our nftables tables. This module performs no I/O.
 
 Each function returns a part of a rule, and the parts are joined with `+`. A rule ends at the first match that
-fails. The attribute numbers are from `linux/netfilter/nf_tables.h`.
+fails.
 """
 
 from __future__ import annotations
 
-import sys
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
+from weaveipam.routing.kernel import nft_schema
 from weaveipam.routing.kernel.netlink import FAMILIES
-from weaveipam.routing.kernel.nft_netlink import Attributes
+from weaveipam.routing.kernel.nft_schema import Values
+from weaveipam.routing.kernel.rules import IP_FAMILY, Action, Field
 from weaveipam.routing.model import Address
 
-Rule: TypeAlias = list[Attributes]
-
-LINK, NETWORK, TRANSPORT = range(3)
-"""The headers of a packet."""
-_VERDICT, _REGISTER, _SECOND_REGISTER = range(3)
-
-
-def _expression(name: str, values: Attributes) -> Rule:
-    return [{1: name, 2: values}]
-
-
-class Field(NamedTuple):
-    """A field in a header. The offset and size are in bytes."""
-
-    header: int
-    offset: int
-    size: int
-    is_summed: bool = False
-    """Whether a change must update the ICMPv6 checksum. The offset and size must then be even."""
-
-
-Value: TypeAlias = Field | bytes | Rule
+Expressions: TypeAlias = list[Values]
+Value: TypeAlias = Field | bytes | Expressions
 """A field, a constant, or the expressions that load a value."""
 
-ETHER_PROTOCOL, MARK, IP_FAMILY, IP_PROTOCOL, PACKET_TYPE = (
-    _expression("meta", {1: _REGISTER, 2: key}) for key in (1, 3, 15, 16, 19)
-)
-ROUTED_DEVICE = _expression("fib", {1: _REGISTER, 2: 2, 3: 0x6})
+_REG_1, _REG_2 = 1, 2
+_FIB_RESULT_OIFNAME, _FIB_F_DADDR, _FIB_F_MARK = 2, 0x2, 0x4
+_CSUM_INET, _L4CSUM_PSEUDOHDR, _ICMP_CHECKSUM_OFFSET = 1, 1, 2
+
+
+def _expression(name: str, **values: object) -> Expressions:
+    return [{"name": name, "data": nft_schema.encode(nft_schema.EXPRESSIONS.get(name, {}), values)}]
+
+
+ROUTED_DEVICE = _expression("fib", dreg=_REG_1, result=_FIB_RESULT_OIFNAME, flags=_FIB_F_DADDR | _FIB_F_MARK)
 """The name of the device to which the destination and mark are routed. Empty for local delivery."""
-DROP, ACCEPT = (_expression("immediate", {1: _VERDICT, 2: {2: {1: code}}}) for code in (0, 1))
-NOTRACK, COUNTER = _expression("notrack", {}), _expression("counter", {})
+NOTRACK, COUNTER = _expression("notrack"), _expression("counter")
 
 
-def masked(value: Value, mask: bytes) -> Rule:
-    """Returns the bits of a value that are set in `mask`."""
-    values: Attributes = {1: _REGISTER, 2: _REGISTER, 3: len(mask), 4: {1: mask}, 5: {1: bytes(len(mask))}}
-    return _load(value) + _expression("bitwise", values)
+def verdict(action: Action, **chain: str) -> Expressions:
+    """Ends the rule. A `jump` needs the argument `chain`."""
+    data = {"verdict": {"code": nft_schema.VERDICTS[action], **chain}}
+    return _expression("immediate", dreg=nft_schema.REG_VERDICT, data=data)
 
 
-def equals(value: Value, constant: bytes) -> Rule:
+def equals(value: Value, constant: bytes) -> Expressions:
     """Matches if a value is `constant`."""
-    return _load(value) + _expression("cmp", {1: _REGISTER, 2: 0, 3: {1: constant}})
+    return _load(value) + _expression("cmp", sreg=_REG_1, op=nft_schema.CMP_EQ, data={"value": constant})
 
 
-def differs(value: Value, constant: bytes) -> Rule:
+def differs(value: Value, constant: bytes) -> Expressions:
     """Matches unless a value is `constant`."""
-    return _load(value) + _expression("cmp", {1: _REGISTER, 2: 1, 3: {1: constant}})
+    return _load(value) + _expression("cmp", sreg=_REG_1, op=nft_schema.CMP_NEQ, data={"value": constant})
 
 
-def is_in(value: Value, set_name: str) -> Rule:
+def is_in(value: Value, set_name: str) -> Expressions:
     """Matches if a value is in a set."""
-    return _load(value) + _expression("lookup", {1: set_name, 2: _REGISTER})
+    return _load(value) + _expression("lookup", set=set_name, sreg=_REG_1)
 
 
-def assign(field: Field, value: Value) -> Rule:
+def has_version(version: int) -> Expressions:
+    """Matches the packets of an IP version."""
+    return equals(IP_FAMILY, bytes([FAMILIES[version]]))
+
+
+def assign(field: Field, value: Value) -> Expressions:
     """Overwrites a field."""
-    return _load(value) + _store(field, _REGISTER)
+    return _load(value) + _payload(field, sreg=_REG_1)
 
 
-def swap(first: Field, second: Field) -> Rule:
+def assign_summed(field: Field, value: Value) -> Expressions:
+    """Overwrites a field with an even offset and size, and updates the ICMPv6 checksum."""
+    if field.source == "transport":
+        return _load(value) + _payload(
+            field, sreg=_REG_1, csum_type=_CSUM_INET, csum_offset=_ICMP_CHECKSUM_OFFSET
+        )
+    return _load(value) + _payload(field, sreg=_REG_1, csum_flags=_L4CSUM_PSEUDOHDR)
+
+
+def swap(first: Field, second: Field) -> Expressions:
     """Exchanges the values of two fields."""
-    return _load(first, _SECOND_REGISTER) + assign(first, second) + _store(second, _SECOND_REGISTER)
+    return _payload(first, dreg=_REG_2) + assign(first, second) + _payload(second, sreg=_REG_2)
 
 
-def jump(chain: str) -> Rule:
-    """Calls another chain."""
-    return _expression("immediate", {1: _VERDICT, 2: {2: {1: -3, 2: chain}}})
-
-
-def send_on(device: int) -> Rule:
+def send_on(device: Value) -> Expressions:
     """Transmits the frame on the device with this index, instead of receiving it."""
-    return _load(device.to_bytes(4, sys.byteorder)) + _expression("fwd", {1: _REGISTER})
+    return _load(device) + _expression("fwd", sreg_dev=_REG_1)
 
 
-def dnat(address: Address) -> Rule:
+def dnat(address: Address) -> Expressions:
     """Translates the destination of the packet's connection."""
-    return _load(address.packed) + _expression("nat", {1: 1, 2: FAMILIES[address.version], 3: _REGISTER})
+    nat = _expression("nat", type=nft_schema.NAT_DNAT, family=FAMILIES[address.version], reg_addr_min=_REG_1)
+    return _load(address.packed) + nat
 
 
-def _load(value: Value, register: int = _REGISTER) -> Rule:
-    if isinstance(value, Field):
-        return _expression("payload", {1: register, 2: value.header, 3: value.offset, 4: value.size})
+def _load(value: Value) -> Expressions:
     if isinstance(value, bytes):
-        return _expression("immediate", {1: register, 2: {1: value}})
-    return value
+        return _expression("immediate", dreg=_REG_1, data={"value": value})
+    if not isinstance(value, Field):
+        return value
+    if value.mask:
+        operands = {"len": value.size, "mask": {"value": value.mask}, "xor": {"value": value.xor}}
+        return _load(value.masked(b"")) + _expression("bitwise", sreg=_REG_1, dreg=_REG_1, **operands)
+    if value.source in nft_schema.META:
+        return _expression("meta", dreg=_REG_1, key=nft_schema.META[value.source])
+    return _payload(value, dreg=_REG_1)
 
 
-def _store(field: Field, register: int) -> Rule:
-    values = {2: field.header, 3: field.offset, 4: field.size, 5: register}
-    if field.is_summed:
-        # Attributes 6 and 7 are the checksum's type and offset, and 8 marks a part of the pseudo-header.
-        values |= {6: 1, 7: 2} if field.header == TRANSPORT else {8: 1}
-    return _expression("payload", values)
+def _payload(field: Field, **values: int) -> Expressions:
+    base = nft_schema.HEADERS.index(field.source)
+    return _expression("payload", base=base, offset=field.offset, len=field.size, **values)

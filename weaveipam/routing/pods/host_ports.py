@@ -20,7 +20,6 @@ from pathlib import Path
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.firewall.stale_flows import reset_flows_to_ports
-from weaveipam.routing.kernel import nft_netlink as nft
 from weaveipam.routing.kernel.iptables import (
     PROGRAMS,
     Iptables,
@@ -30,14 +29,14 @@ from weaveipam.routing.kernel.iptables import (
     rules_generation,
 )
 from weaveipam.routing.kernel.netlink import FAMILIES, Netlink
+from weaveipam.routing.kernel.nft_netlink import Connection
+from weaveipam.routing.kernel.nftables_rules import NftTable
 from weaveipam.routing.pods.pod_links import LinkPart, read_parts
 from weaveipam.routing.pods.portmap_rules import DISPATCH, HOOKS, POD_CHAINS, PodPorts, pod_ports
 from weaveipam.system.log import PlainLog
 
 _NFTABLES_TABLE = "cni_hostport"
 """The table of `portmap`'s nftables backend, whose rules have the container's ID as their comment."""
-_COMMENT = 7
-"""The attribute number `NFTA_RULE_USERDATA`."""
 
 
 class HostPorts:
@@ -119,9 +118,9 @@ def _active_rules(version: int) -> str:
         for iptables in in_use()
         if all(DISPATCH in _list(iptables, version, hook) for hook in HOOKS)
     ]
-    with suppress(OSError), nft.Connection() as connection:
-        rules = connection.request(nft.GET_RULE, FAMILIES[version], {1: _NFTABLES_TABLE}, nft.DUMP)
-        texts += [rule.get(_COMMENT, b"").decode(errors="replace") for _, rule in rules]
+    with suppress(OSError), Connection() as connection:
+        rules = NftTable(connection, FAMILIES[version], _NFTABLES_TABLE).all_rules()
+        texts += [f"{rule.comment}\0" for _, rule in rules]
     return "\n".join(texts)
 
 

@@ -29,8 +29,8 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile, profile_to_document
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.check.kube_proxy import lacks_rules
 from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.proxy_rules import lacks_rules
 from weaveipam.routing.model import Address, Port, Prefix, ServicePorts
 from weaveipam.routing.services.address_holder import AddressHolder
 from weaveipam.routing.services.addresses import LinkEvents

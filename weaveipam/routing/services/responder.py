@@ -9,19 +9,19 @@ is authoritative, and it replaces the tables if another program has changed them
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import NamedTuple
 
 from weaveipam.core.protocol.node_profile import Link
-from weaveipam.routing.kernel import nft_netlink as nft
-from weaveipam.routing.kernel.netlink import Netlink, attributes
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.nft_schema import INET, NETDEV
+from weaveipam.routing.kernel.own_table import Element, OwnTable
 from weaveipam.routing.model import Address
 from weaveipam.routing.services import responder_rules as rules
 from weaveipam.routing.services.claims import LIFETIME_S, RENEWAL_S
 from weaveipam.routing.services.multicast import join_groups, set_groups
-from weaveipam.routing.services.responder_rules import Element, Layout, Listener
+from weaveipam.routing.services.responder_rules import Layout, Listener
 
 
 class Responder:
@@ -38,8 +38,8 @@ class Responder:
         self._layout: Layout | None = None
         """The layout of the tables, or None if this process has not installed any."""
         self._expires_at = -math.inf
-        self._generation: int | None = None
-        """The nftables generation at which the tables were last found intact."""
+        self._responses = OwnTable(NETDEV, rules.TABLE)
+        self._filters = OwnTable(INET, rules.TABLE)
 
     def repair(self, links: Mapping[int, Link], now: float) -> bool:
         """
@@ -73,14 +73,8 @@ class Responder:
             return
         if not self.devices:
             self._expires_at = now + LIFETIME_S
-        before = _elements({address: self.devices.get(address, ()) for address in changes})
-        after = _elements(changes)
-        difference = [
-            *rules.change_elements(nft.DELETE_ELEMENT, before - after),
-            *rules.change_elements(nft.NEW_ELEMENT, after - before),
-        ]
-        is_last = not after and len(changes) == len(self.devices)
-        if is_last or self._layout != self._plan(changes) or not _try_commit(difference):
+        is_last = not any(changes.values()) and len(changes) == len(self.devices)
+        if is_last or self._layout != self._plan(changes) or not self._try_update(changes):
             self._install(changes, now)
         self._record(changes)
         (set_groups if is_last else join_groups)(self._netlink, changes)
@@ -89,15 +83,15 @@ class Responder:
         """Extends the lease of all addresses, unless it is recent or has already expired."""
         if self.devices and now < self._expires_at < now + RENEWAL_S:
             self._expires_at = now + LIFETIME_S
-            if not _try_commit([*rules.renew_lease(LIFETIME_S)]):
+            if not self._try_update({}, LIFETIME_S):
                 self._install({}, now)
 
     def _inherit(self, now: float) -> bool:
         """Takes over the addresses of the previous process. Returns whether it has left tables."""
-        tables = _read_tables()
-        self._record(tables.devices())
-        self._expires_at = now + tables.lease_s
-        return bool(tables.elements)
+        elements, lease_s = self._responses.read()
+        self._record(_devices(elements))
+        self._expires_at = now + lease_s
+        return bool(elements)
 
     def _record(self, changes: Mapping[Address, frozenset[int]]) -> None:
         for address, devices in changes.items():
@@ -128,94 +122,56 @@ class Responder:
 
     def _is_intact(self) -> bool:
         """Returns whether the kernel has the expected elements, the lease, and all rules."""
-        before, self._generation = self._generation, nft.generation()
-        if before == self._generation:
+        layout = self._plan({})
+        return self._responses.has(rules.responses(layout)) and self._filters.has(rules.filters(layout))
+
+    def _try_update(self, changes: Mapping[Address, frozenset[int]], lease_s: float = 0) -> bool:
+        before = _elements({address: self.devices.get(address, ()) for address in changes})
+        with suppress(OSError):
+            for table, old, new in zip(
+                (self._filters, self._responses), before, _elements(changes), strict=True
+            ):
+                table.update(new - old, old - new, lease_s)
             return True
-        tables = _read_tables()
-        count = sum(change.kind == nft.NEW_RULE for change in rules.create_tables(self._plan({})))
-        has_rules = tables.rule_count in {count, None}
-        return has_rules and tables.lease_s > 0 and tables.elements == _elements(self.devices)
+        return False
 
     def _install(self, changes: Mapping[Address, frozenset[int]], now: float) -> None:
         """Replaces the tables, without extending the lease. A host without addresses has no tables."""
         devices = {**self.devices, **changes}
         layout = self._plan(devices) if any(devices.values()) else None
-        batch = [*rules.delete_tables()]
         if layout:
-            batch += rules.create_tables(layout)
-            batch += rules.change_elements(nft.NEW_ELEMENT, _elements(devices))
-            batch += rules.renew_lease(self._expires_at - now)
-        with nft.Connection() as connection:
-            connection.commit(batch)
+            filtered, responding = _elements(devices)
+            self._filters.install(rules.filters(layout), self._expires_at - now, filtered)
+            self._responses.install(rules.responses(layout), self._expires_at - now, responding)
+        else:
+            self._responses.remove()
+            self._filters.remove()
         self._layout = layout
 
 
 def read_responding() -> dict[Address, frozenset[int]]:
     """Returns the addresses that the kernel responds for now, each with the indexes of its devices."""
-    tables = _read_tables()
-    return tables.devices() if tables.lease_s else {}
+    elements, lease_s = OwnTable(NETDEV, rules.TABLE).read()
+    return _devices(elements) if lease_s else {}
 
 
 def remove_responder(netlink: Netlink) -> Iterator[str]:
     """Removes the tables and leaves their multicast groups. Yields a message if there were tables."""
     set_groups(netlink, {})
-    if _read_tables().elements:
-        with nft.Connection() as connection:
-            connection.commit(rules.delete_tables())
+    if OwnTable(NETDEV, rules.TABLE).remove() | OwnTable(INET, rules.TABLE).remove():
         yield f"removed the nftables tables {rules.TABLE}"
 
 
-class _Tables(NamedTuple):
-    """What the kernel has in our tables."""
-
-    elements: set[Element]
-    lease_s: float
-    """The seconds until the lease expires, or 0 if a table has none."""
-    rule_count: int | None
-    """None if another program's transaction has interrupted the count."""
-
-    def devices(self) -> dict[Address, frozenset[int]]:
-        result: dict[Address, frozenset[int]] = {}
-        for element in self.elements:
-            if device := rules.device_of(element):
-                address = ip_address(element.key)
-                result[address] = result.get(address, frozenset()) | {device}
-        return result
+def _devices(elements: Iterable[Element]) -> dict[Address, frozenset[int]]:
+    result: dict[Address, frozenset[int]] = {}
+    for name, key in elements:
+        if device := rules.device_of(name):
+            address = ip_address(key)
+            result[address] = result.get(address, frozenset()) | {device}
+    return result
 
 
-def _read_tables() -> _Tables:
-    """Reads our tables. They are empty if they do not exist, or if the kernel has no nftables."""
-    elements, leases, count = set(), dict.fromkeys(rules.TABLE_FAMILIES, 0.0), None
-    for family in rules.TABLE_FAMILIES:
-        with suppress(OSError):
-            for name, values in _read_elements(family):
-                # Attribute 1 of an element is its key, and 5 is its remaining time in milliseconds.
-                if name == rules.LEASE:
-                    leases[family] = int.from_bytes(values.get(5, b"")) / 1000
-                else:
-                    elements.add(Element(family, name, attributes(values[1], 0)[1]))
-    with suppress(OSError), nft.Connection() as connection:
-        dumps = (connection.request(nft.GET_RULE, key, {1: rules.TABLE}, nft.DUMP) for key in leases)
-        count = sum(1 for dump in dumps for _ in dump)
-    return _Tables(elements, min(leases.values()), count)
-
-
-def _read_elements(family: int) -> Iterator[tuple[str, Mapping[int, bytes]]]:
-    """Yields each element in one of our tables, with the name of its set."""
-    with nft.Connection() as connection:
-        for _, values in [*connection.request(nft.GET_SET, family, {1: rules.TABLE}, nft.DUMP)]:
-            name = values[2].rstrip(b"\0").decode(errors="replace")
-            for _, part in connection.request(nft.GET_ELEMENT, family, {1: rules.TABLE, 2: name}, nft.DUMP):
-                yield from ((name, element) for element in nft.items(part.get(3, b"")))
-
-
-def _elements(devices: Mapping[Address, Collection[int]]) -> set[Element]:
-    return {element for address, where in devices.items() for element in rules.elements_of(address, where)}
-
-
-def _try_commit(changes: list[nft.Change]) -> bool:
-    """Applies changes to the existing tables. Returns False if that fails, as after `nft flush ruleset`."""
-    with suppress(OSError), nft.Connection() as connection:
-        connection.commit(changes)
-        return True
-    return False
+def _elements(devices: Mapping[Address, Collection[int]]) -> tuple[set[Element], set[Element]]:
+    pairs = [(address, device) for address, where in devices.items() for device in where]
+    filtered = {(rules.set_name(it.version), it.packed) for it, _ in pairs}
+    return filtered, {(rules.set_name(it.version, device), it.packed) for it, device in pairs}

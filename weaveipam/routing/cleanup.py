@@ -18,8 +18,8 @@ from weaveipam.routing.pods import pod_routes, tunnel_tracking
 from weaveipam.routing.pods.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.pods.tunnel import delete_device
 from weaveipam.routing.pods.tunnel_addresses import key_of
-from weaveipam.routing.services.addresses import remove_all
-from weaveipam.routing.services.responder import remove_responder
+from weaveipam.routing.services.driver.interface_holder import remove_all
+from weaveipam.routing.services.driver.responder import remove_responder
 from weaveipam.routing.state import mark_removed
 
 

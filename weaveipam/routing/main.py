@@ -35,7 +35,8 @@ from weaveipam.routing.pods.tunnel_addresses import TunnelAddresses
 from weaveipam.routing.pods.tunnel_tracking import TunnelTracking
 from weaveipam.routing.rounds import Rounds
 from weaveipam.routing.services.calico import tunnel_reports
-from weaveipam.routing.services.loop import Announcer
+from weaveipam.routing.services.driver.host import ServiceHost
+from weaveipam.routing.services.driver.loop import AnnouncerLoop
 from weaveipam.routing.state import State, StateFile
 from weaveipam.system.log import PlainLog
 from weaveipam.system.notify import Notifier
@@ -97,7 +98,7 @@ class RoutesLoop:
         self._owners = OwnersWatch(self._client, config.pools, log, self._interrupt_wait)
         self._tunnel_addresses = TunnelAddresses(self._client, log, self.wake)
         self._rules_due = threading.Event()
-        self._announcer = Announcer(config, self._client, log, self.wake, self._rules_due.set)
+        self._announcer = AnnouncerLoop(config, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
         self._notifier = Notifier(os.environ)
         self._firewall_inputs = FirewallInputs()
@@ -157,7 +158,7 @@ class RoutesLoop:
                 self._tunnel_addresses.start(host.sources())
                 threading.Thread(target=self._watch_other_rules, name="other-rules", daemon=True).start()
             self._owners.start()
-            self._announcer.start()
+            self._announcer.start(ServiceHost(self._config, Netlink()))
             threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
             why = ""
             while not self._ended:
@@ -296,10 +297,9 @@ class RoutesLoop:
         while True:
             self._rules_due.clear()
             with self._rule_rounds.track_round():
-                inputs, services, moved = self._firewall_inputs, self._announcer.ports, self._announcer.moved
-                self._announcer.begin_applying(services or {}, moved)
-                firewall.reconcile(inputs._replace(services=services, moved=moved, own=self._announcer.own))
-            self._announcer.applied_ports, self._announcer.applied_moved = services or {}, moved
+                inputs, rules = self._firewall_inputs, self._announcer.rules
+                firewall.reconcile(inputs._replace(services=rules.services, moved=rules.moved, own=rules.own))
+            self._announcer.note_rules(rules)
             if inputs != self._applied_inputs:
                 self._applied_inputs = inputs
                 self.wake()

@@ -37,7 +37,7 @@ from weaveipam.kube.client import NODES, PODS, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.service_status import RECORD, SERVICES, Announced, text_of
-from weaveipam.routing.services.responder import read_responding
+from weaveipam.routing.services.driver.responder import read_responding
 
 T = TypeVar("T")
 

@@ -6,7 +6,8 @@ import json
 
 from weaveipam.daemon.http.announcement_table import VERSIONS_MAX, AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.model import NodeChoice
-from weaveipam.routing.services.choice import Choices
+from weaveipam.routing.services.choice import parse_response
+from weaveipam.routing.services.session import Session
 
 KNOWN = Summary("a", known=True)
 
@@ -47,23 +48,25 @@ def test_a_client_that_is_far_behind_gets_everything() -> None:
 
 def test_a_client_follows_through_unknown_addresses() -> None:
     """A client loses all addresses while they are unknown, and then gets them all again."""
-    table, client, counts = AnnouncementTable(KNOWN), Choices(), []
+    table, client, counts = AnnouncementTable(KNOWN), Session(), []
     put(table, 1)
     for is_known in (True, False, True):
         table.update(KNOWN._replace(known=is_known), {})
-        client.update(json.loads(table.encode(client.since)))
-        counts.append(len(client.by_address))
+        client.receive(parse_response(json.loads(table.encode(client.response.version))))
+        counts.append(len(client.choices))
 
     assert [1, 0, 1] == counts
 
 
 def test_a_client_finds_the_changes_in_a_complete_response() -> None:
     """A client that gets all addresses, as after the daemon's restart, reports only those that differ."""
-    table, client = AnnouncementTable(KNOWN), Choices()
+    table, client = AnnouncementTable(KNOWN), Session()
     for number in (1, 2, 3):
         put(table, number)
-    client.update(json.loads(table.encode()))
+    client.receive(parse_response(json.loads(table.encode())))
     put(table, 2, "moved")
     table.update(KNOWN, {"10.0.0.3": None})
 
-    assert {"10.0.0.2", "10.0.0.3"} == set(map(str, client.update(json.loads(table.encode()))))
+    assert {"10.0.0.2", "10.0.0.3"} == set(
+        map(str, client.receive(parse_response(json.loads(table.encode()))))
+    )

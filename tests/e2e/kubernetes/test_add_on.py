@@ -19,7 +19,7 @@ from support.add_on import NAD_CRD, configure_pod_network, nad
 from support.chart import needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell, user_of_new_cluster
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.routing.services.responder import read_responding
+from weaveipam.routing.services.driver.responder import read_responding
 
 pytestmark = [
     needs_helm,

@@ -22,7 +22,7 @@ from support.kubernetes_page import PATIENCE_S, User, sections, user_of_new_clus
 from support.metallb import install_metallb
 from support.supplied import supplied
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.routing.services.responder import read_responding
+from weaveipam.routing.services.driver.responder import read_responding
 
 pytestmark = [
     needs_helm,

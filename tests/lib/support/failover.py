@@ -1,96 +1,67 @@
 """
 Nodes with Services on one segment, in virtual time.
 
-Gossip, the election, the node probes and the claims are the production code. This module simulates the
-kernels, and the loops that connect these parts.
+Gossip, the election and the announcer are the production code. This module simulates the segment and the
+daemon's loop, and `virtual_host` simulates the kernels.
 """
 
 from __future__ import annotations
 
-import io
+import itertools
 import json
-import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import partial
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address
 from typing import Any
 
 from support.cluster import Cluster
+from support.virtual_host import GATEWAY, VirtualHost
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.node_profile import Address, Link, NodeProfile
-from weaveipam.core.protocol.reports import Level
+from weaveipam.core.protocol.node_profile import Address, profile_from_document
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
 from weaveipam.kube.service_status import Announced
-from weaveipam.routing.services.choice import choices_in, targets_in
-from weaveipam.routing.services.claims import LIFETIME_S, Claims
-from weaveipam.routing.services.loop import WAIT_S
-from weaveipam.routing.services.node_probe import Channel, NodeProbes, Target
-from weaveipam.system.log import PlainLog
+from weaveipam.routing.services import choice
+from weaveipam.routing.services.messages import Announce, Mode, Probe, SendReport
 
-GATEWAY = ip_address("10.0.0.254")
-STEP_S = 0.05
-"""The maximum number of seconds until a daemon notices what gossip has brought."""
+NEIGHBOUR_S = 30.0
+"""Seconds for which a host keeps sending to a wrong MAC address."""
 
 
 @dataclass
-class _Processes:
-    """The daemon and `weaveipam routes` of one node."""
+class _Daemon:
+    """The parts of a daemon that elect nodes."""
 
     election: ElectionState
-    nodes: NodeProbes
     proxy: ProxyHealth
-    claims: Claims = field(default_factory=Claims)
     inputs: Inputs = field(default_factory=lambda: Inputs(None, None))
     seen: object = None
-    response: Any = None
-    version: str = ""
-    """The version of the last response that `weaveipam routes` has applied."""
-    targets: list[Target] = field(default_factory=list)
-    responses: dict[Address, str] = field(default_factory=dict)
+    revision: object = None
     elect_at: float = 0.0
-    turn_at: float = 0.0
-    probe_at: float = 0.0
     check_at: float = 0.0
-
-
-class _Prober:
-    def __init__(self, segment: Segment, name: str, channel: Channel) -> None:
-        self._segment, self._name, self._is_ping = segment, name, channel.is_ping
-        self._answers: list[tuple[Address, str]] = []
-
-    def probe_host(self, address: Address, hardware: str, _source: Address) -> None:
-        segment = self._segment
-        segment.packets[self._name] += 1
-        if hardware in segment.unprobed:
-            return
-        if segment.reaches(self._name, hardware) and not (
-            self._is_ping and (segment.drops_pings or {self._name, hardware} & segment.deaf)
-        ):
-            segment.packets[hardware] += 1
-            self._answers.append((address, hardware))
-
-    def responses(self) -> Iterable[tuple[Address, str]]:
-        responses, self._answers = self._answers, []
-        return responses
-
-    def close(self) -> None:
-        """Does nothing, because there is no socket to close."""
 
 
 class Segment:
     """
-    A network segment whose nodes are letters, which are also their hardware addresses.
+    A network segment whose nodes are letters, which are also their first hardware addresses.
 
     Each node starts with the endpoint of one Service. With `fast`, the first Service's address is in a pool
     with `fast_failover`.
     """
 
-    def __init__(self, names: str, seed: int = 1, *, has_gateway: bool = True, fast: bool = False) -> None:
+    def __init__(
+        self,
+        names: str,
+        seed: int = 1,
+        *,
+        has_gateway: bool = True,
+        fast: bool = False,
+        mode: Mode = "layer2",
+    ) -> None:
+        self.mode = mode
         self.names = names
         self.addresses = {name: ip_address(f"10.0.0.{200 + at}") for at, name in enumerate(names)}
         """The address of the Service that started on each node."""
@@ -122,43 +93,70 @@ class Segment:
         self.elections = self.publications = 0
         self.changes: list[tuple[float, str, str, Address]] = []
         """Time, node, `takes` or `drops`, and address."""
-        self._gateways = (GATEWAY,) * has_gateway
-        self._held: dict[str, dict[Address, float]] = {name: {} for name in names}
+        self.hosts = {
+            name: VirtualHost(self, name, at, has_gateway=has_gateway) for at, name in enumerate(names, 1)
+        }
+        self.announced: dict[Address, str] = {}
+        """The MAC address to which the gateway sends each Service's traffic. Only announcements change it."""
+        self._misled: dict[tuple[str, str], float] = {}
+        """Until when one host has a wrong MAC address for another."""
+        self._names = {GATEWAY: ""} | {host.address: name for name, host in self.hosts.items()}
         self._stored: dict[str, Mapping[str, str]] = {}
-        self._running: dict[str, _Processes] = {}
+        self._running: dict[str, _Daemon] = {}
         self.cluster = Cluster(seed)
         """The daemons' cluster. The nodes in its `cut` reach only each other."""
+        self._form(fast=fast)
+
+    def _form(self, *, fast: bool) -> None:
         self.cluster.preset = "lan"
-        self.cluster.drop = lambda _, send: send.target.host in self.deaf
+        self.cluster.drop = lambda name, send: not self._delivers(name, send.target.host)
         table = {"name": "lb", "ranges": ["10.0.0.200"], "services": "local", "fast_failover": fast}
-        self.cluster.form(names, parse_pool(table))
+        self.cluster.form(self.names, parse_pool(table))
         self.cluster.run(5)
-        for name in names:
-            self._start_processes(name)
+        for name in self.names:
+            self._start_election(name)
+            self.hosts[name].start()
         self.run(20 + self.cluster.rng.random())
         self.changes.clear()
 
     def reaches(self, name: str, other: str) -> bool:
         """Whether a node exchanges frames with another one, or with the gateway, which has an empty name."""
-        if {name, other} & self.dead_links:
+        if {name, other} & self.dead_links or not self._have_carrier(name, other):
             return False
         return other not in self.off and (name in self.cluster.cut) == (other in self.cluster.cut)
 
     def holders(self, service: str) -> str:
         """The nodes that have the address of a Service."""
-        return "".join(name for name in self.names if self.addresses[service] in self._held[name])
+        return "".join(name for name in self.names if self.addresses[service] in self.hosts[name].places)
 
     def entry(self, name: str, service: str) -> Any:
         """What a daemon says about the address of a Service."""
-        return self._running[name].response["addresses"][self.names.index(service)]
+        return json.loads(self._running[name].election.table.encode())["addresses"][self.names.index(service)]
+
+    def assert_calm(self) -> None:
+        """Asserts that each address has exactly one holder, on which all daemons and the gateway agree."""
+        for service in self.names:
+            entries = (self.entry(name, service) for name in self.names)
+            holder = self.holders(service)
+            assert {(holder, None)} == {(it["node"], it["second"]) for it in entries}, (
+                f"{service} is on {holder!r}"
+            )
+            hardware = self.announced.get(self.addresses[service])
+            assert self.hosts[holder].device.hardware == hardware, f"the clients of {service} use {hardware}"
+
+    def cut(self, names: str, seconds: float) -> None:
+        """Isolates these nodes from the others for a while. Their links stay up."""
+        self.cluster.cut = {*names}
+        self.run(seconds)
+        self.cluster.cut = set()
 
     def findings(self) -> list[tuple[str, str]]:
         """The node and the kind of each finding."""
         found = []
-        for name, processes in self._running.items():
-            is_used_elsewhere = bool(processes.election.results.election.presence.proxying)
-            problems = processes.proxy.findings(name, is_used_elsewhere=is_used_elsewhere)
-            problems += processes.election.links.findings(self.cluster.now)
+        for name, daemon in self._running.items():
+            is_used_elsewhere = bool(daemon.election.results.election.presence.proxying)
+            problems = daemon.proxy.findings(name, is_used_elsewhere=is_used_elsewhere)
+            problems += daemon.election.links.findings(self.cluster.now)
             found += [(name, problem.kind) for problem in problems]
         return sorted(found)
 
@@ -186,128 +184,148 @@ class Segment:
 
     def stop(self, name: str) -> None:
         """Ends the processes of a node."""
+        self.hosts[name].announcer = None
+        self.stop_daemon(name)
+
+    def stop_daemon(self, name: str) -> None:
+        """Ends only the daemon of a node."""
         self._proxy_memory[name] = self._running[name].proxy.memory
         self._stored[name] = self._running.pop(name).election.hosts
         self.cluster.crash(name)
+        if announcer := self.hosts[name].announcer:
+            announcer.note_version(None, self.cluster.now)
 
     def power_off(self, name: str) -> None:
         """Stops a node's processes and its kernel."""
         self.stop(name)
         self.off.add(name)
-        self._held[name] = {}
+        self.hosts[name].flush()
 
     def start(self, name: str) -> None:
-        """Starts a node after `stop` or `power_off`."""
+        """Starts the processes of a node that are down."""
         self.off.discard(name)
-        self.cluster.start(name)
-        self._start_processes(name)
+        if name not in self._running:
+            self.cluster.start(name)
+            self._start_election(name)
+        if self.hosts[name].announcer is None:
+            self.hosts[name].start()
 
     def run(self, seconds: float) -> None:
         """Lets time pass."""
         until = self.cluster.now + seconds
+        hosts = [host for name, host in self.hosts.items() if name not in self.stalled]
+        services = dict(self.endpoints), dict(self.changed), self.mode
         while (now := self.cluster.now) < until:
-            due = [until, now + STEP_S]
-            for name, held in self._held.items():
-                self._set_held(name, {address: end for address, end in held.items() if now < end})
-            for name, processes in self._running.items():
-                self._serve(name, processes, now)
-                due += [processes.elect_at, processes.turn_at, processes.probe_at]
-            self.cluster.run(min(at for at in due if at > now) - now + 1e-9)
+            for host in self.hosts.values():
+                host.expire(now)
+            for name, daemon in self._running.items():
+                self._serve(name, daemon, services, now)
+            for host in hosts:
+                host.run(now)
+            due = [until, *(host.wake_at for host in hosts)]
+            due += (min(daemon.elect_at, daemon.check_at) for daemon in self._running.values())
+            self.cluster.run(max(0, min(due) - now) + 1e-9, self._has_news)
             self.cluster.sent.clear()
 
-    def _start_processes(self, name: str) -> None:
-        election = ElectionState(name, self._stored.get(name, {}), self.cluster.now)
-        log = PlainLog("json", Level.ERROR, io.StringIO())
-        proxy = ProxyHealth(self._proxy_memory.get(name), self.cluster.now)
-        self._running[name] = _Processes(election, NodeProbes(partial(_Prober, self, name), log), proxy)
-
-    def _serve(self, name: str, processes: _Processes, now: float) -> None:
-        if now >= processes.check_at:
-            processes.proxy.note_response(self.proxies[name], now)
-            processes.check_at = now + POLL_S
-        services = dict(self.endpoints), dict(self.changed)
-        seen = self.cluster.running(name).revision, services, name in self.cordoned, processes.proxy.status
-        if seen != processes.seen or now >= processes.elect_at:
-            processes.seen = seen
-            self._elect(name, processes, now)
-        if name in self.stalled:
+    def send(self, name: str, packet: Probe | Announce) -> None:
+        """Delivers a host's packet, and the responses to it."""
+        host, now = self.hosts[name], self.cluster.now
+        if isinstance(packet, Probe) and packet.channel.kind != "addresses":
+            self._probe_node(host, packet)
             return
-        probe_results = processes.nodes.probe_results
-        if now >= processes.probe_at:
-            processes.probe_at = processes.nodes.reconcile(processes.targets, now)
-        is_news = (
-            probe_results != processes.nodes.probe_results
-            or processes.version != processes.response["version"]
-        )
-        if is_news or now >= processes.turn_at:
-            self._turn(name, processes, now)
+        others = [
+            other for other in self.hosts.values() if other is not host and self.reaches(name, other.name)
+        ]
+        if isinstance(packet, Announce):
+            for other, address in itertools.product(others, packet.addresses):
+                other.receive("addresses", address, host.device.hardware, now)
+            if self.reaches(name, ""):
+                self.announced |= dict.fromkeys(packet.addresses, host.device.hardware)
+            return
+        for other in others if packet.sender == host.device.hardware else ():
+            if packet.address in other.places or self.speakers.get(packet.address) == other.name:
+                host.receive("addresses", packet.address, other.device.hardware, now)
 
-    def _elect(self, name: str, processes: _Processes, now: float) -> None:
+    def report(self, name: str, request: SendReport) -> choice.Response | None:
+        """Passes a report to a daemon, as `ElectionLoop.poll` does."""
+        if (daemon := self._running.get(name)) is None:
+            return None
+        report, now = profile_from_document(request.document), self.cluster.now
+        if report != daemon.inputs.report or not daemon.election.acknowledge(now):
+            daemon.inputs = daemon.inputs._replace(report=report, reported_at=now)
+            self._elect(name, daemon, now)
+        return choice.parse_response(json.loads(daemon.election.table.encode(request.since)))
+
+    def _probe_node(self, host: VirtualHost, probe: Probe) -> None:
+        name, other = host.name, self._names[probe.address]
+        self.packets[name] += 1
+        if other in self.unprobed or not self.reaches(name, other):
+            return
+        if probe.channel.kind == "pings":
+            if self.drops_pings or not (self._delivers(name, other) and self._delivers(other, name)):
+                return
+        elif other and probe.receiver != self.hosts[other].device.hardware:
+            return
+        elif probe.sender == host.device.hardware:
+            self._misled.pop((other, name), None)
+        else:
+            self._misled[other, name] = self.cluster.now + NEIGHBOUR_S
+            return
+        self.packets[other] += 1
+        host.receive(probe.channel.kind, probe.address, probe.receiver, self.cluster.now)
+
+    def _have_carrier(self, *names: str) -> bool:
+        return all(self.hosts[name].device.has_carrier for name in names if name)
+
+    def _delivers(self, name: str, other: str) -> bool:
+        """Whether an IP packet arrives, unless there is a partition."""
+        is_misled = self.cluster.now < self._misled.get((name, other), 0)
+        return other not in self.deaf and not is_misled and self._have_carrier(name, other)
+
+    def _has_news(self) -> bool:
+        return any(self.cluster.running(name).revision != it.revision for name, it in self._running.items())
+
+    def _start_election(self, name: str) -> None:
+        election = ElectionState(name, self._stored.get(name, {}), self.cluster.now)
+        self._running[name] = _Daemon(election, ProxyHealth(self._proxy_memory.get(name), self.cluster.now))
+
+    def _serve(self, name: str, daemon: _Daemon, services: object, now: float) -> None:
+        if now >= daemon.check_at:
+            daemon.proxy.note_response(self.proxies[name], now)
+            daemon.check_at = now + POLL_S
+        daemon.revision = self.cluster.running(name).revision
+        seen = daemon.revision, services, name in self.cordoned, daemon.proxy.status
+        if seen != daemon.seen or now >= daemon.elect_at:
+            daemon.seen = seen
+            self._elect(name, daemon, now)
+
+    def _elect(self, name: str, daemon: _Daemon, now: float) -> None:
         services = [
             AnnouncedService(
                 service,
-                [Announced(str(address), "local")],
+                [Announced(str(address), self.mode)],
                 is_local=False,
+                ports=["80/TCP"],
                 endpoints=[*self.endpoints[service]],
             )._replace(**self.changed.get(service, {}))
             for service, address in self.addresses.items()
         ]
         snapshot = {service.name: service for service in services}
-        processes.proxy.note_services(snapshot, self._snapshots.get(name, {}), now)
+        daemon.proxy.note_services(snapshot, self._snapshots.get(name, {}), now)
         self._snapshots[name] = snapshot
-        known, members = processes.election.results.services, processes.inputs.members
-        processes.inputs = processes.inputs._replace(
+        known, members = daemon.election.results.services, daemon.inputs.members
+        daemon.inputs = daemon.inputs._replace(
             services={service.name: service for service in services if service != known.get(service.name)},
-            proxy=processes.proxy.status,
+            proxy=daemon.proxy.status,
             is_cordoned=name in self.cordoned,
             members=self.cluster.answer(name, GetMembers(members.revision if members else None)),
             pools=self.cluster.answer(name, GetServicePools()),
         )
-        outcome = processes.election.step(processes.inputs, now)
-        processes.response, processes.elect_at = (
-            json.loads(processes.election.table.encode()),
-            outcome.wake_at,
-        )
+        outcome = daemon.election.step(daemon.inputs, now)
+        daemon.elect_at = outcome.wake_at
+        if announcer := self.hosts[name].announcer:
+            announcer.note_version(daemon.election.table.version, now)
         self.elections += 1
         if outcome.profile is not None:
             self.publications += 1
             self.cluster.ask(name, SetProfile(outcome.profile))
-
-    def _report(self, name: str, processes: _Processes) -> NodeProfile:
-        link = Link("eth0", (ip_interface(f"10.0.0.{1 + self.names.index(name)}/24"),), name, is_default=True)
-        held = frozenset(self._held[name])
-        report = NodeProfile((link,), self._gateways, dict(processes.claims.conflicts))
-        if name in self.flushed and processes.response["checks_proxy_rules"]:
-            report = report._replace(unproxied=(4,))
-        return report._replace(is_holding=bool(held), held=held, probe_results=processes.nodes.probe_results)
-
-    def _turn(self, name: str, processes: _Processes, now: float) -> None:
-        report, held = self._report(name, processes), self._held[name]
-        processes.inputs = processes.inputs._replace(report=report, reported_at=now)
-        self._elect(name, processes, now)
-        processes.version = processes.response["version"]
-        if (targets := targets_in(processes.response)) != processes.targets:
-            processes.targets, processes.probe_at = targets, -math.inf
-        if not processes.response["known"]:
-            processes.turn_at = now + WAIT_S
-            return
-        steps = processes.claims.step(choices_in(processes.response), held, (), processes.responses, now)
-        others = [other for other in self.names if other != name and self.reaches(name, other)]
-        processes.responses = {
-            key: other
-            for key in steps.to_probe
-            for other in others
-            if key in self._held[other] or self.speakers.get(key) == other
-        }
-        self._set_held(
-            name,
-            {key: held[key] for key in steps.leaving} | dict.fromkeys(steps.hold, now + LIFETIME_S),
-        )
-        processes.turn_at = (
-            min(steps.due_at, now + WAIT_S) if report == self._report(name, processes) else now
-        )
-
-    def _set_held(self, name: str, held: dict[Address, float]) -> None:
-        for address in sorted(held.keys() ^ self._held[name].keys(), key=int):
-            self.changes.append((self.cluster.now, name, "takes" if address in held else "drops", address))
-        self._held[name] = held

@@ -7,19 +7,22 @@ import json
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from ipaddress import ip_address
 from typing import Any
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile
-from weaveipam.core.protocol.reports import Level
+from weaveipam.core.protocol.reports import Level, Report
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.model import Address
-from weaveipam.routing.services.address_holder import AddressHolder
+from weaveipam.routing.services import messages
+from weaveipam.routing.services.announcer import Announcer
 from weaveipam.routing.services.calico import Detection
-from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.services.choice import Choice, Response
+from weaveipam.routing.services.driver.host import ServiceHost
+from weaveipam.routing.services.driver.sockets import Sockets
+from weaveipam.routing.services.node_probe import Target
 from weaveipam.system.log import PlainLog
 
 V4, V6 = "172.30.0.200", "fd30::200"
@@ -27,14 +30,12 @@ V4, V6 = "172.30.0.200", "fd30::200"
 
 def local(address: str, *, probes: bool = False) -> Choice:
     """A local address for this node."""
-    return Choice(
-        ip_address(address), "a/web", is_remote=False, here=True, skips_dad=not probes, device="eth0"
-    )
+    return Choice(ip_address(address), "a/web", "local", here=True, skips_dad=not probes, device="eth0")
 
 
 def remote(address: str, length: int) -> Choice:
     """A remote address for this node."""
-    return local(address)._replace(is_remote=True, length=length)
+    return local(address)._replace(mode="remote", length=length)
 
 
 def ip(namespace: str, words: str) -> Any:
@@ -44,37 +45,77 @@ def ip(namespace: str, words: str) -> Any:
 
 
 class Node:
-    """A host with an address holder."""
+    """A host whose announcer runs on a real kernel, one step at a time, with choices from the test."""
 
     def __init__(self, namespace: str, **options: Any) -> None:
         self.namespace = namespace
         self.log = io.StringIO()
         self.calico: list[Detection] = []
-        self.reads_addresses = True
-        self._choices: dict[Address, Choice] = {}
+        self.watched: list[Target] = []
         self.netlink = within(namespace, Netlink)
         self.reports = PlainLog("json", Level.INFO, self.log)
-        self.holder = AddressHolder(RoutesConfig(**options), self.netlink, self.reports)
+        self.announcer = Announcer(RoutesConfig(**options))
+        self.host = within(namespace, lambda: ServiceHost(RoutesConfig(**options), self.netlink))
+        self.sockets = Sockets(self.reports)
+        self.actions: list[messages.Action] = []
+        self.rules = messages.SetRules()
 
     def reconcile(self, *choices: Choice, now: float = 0.0) -> None:
-        """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
-        conflicts = self.read_profile(now).conflicts
-        answer = [
-            choice._replace(here=False) if choice.address in conflicts else choice for choice in choices
-        ]
-        self.take(*answer, now=now)
+        """Reads the host, and applies the choices. Like the daemon, it holds back what another host has."""
+
+        def elect() -> list[Choice]:
+            conflicts = self.announcer.profile().conflicts
+            return [it._replace(here=False) if it.address in conflicts else it for it in choices]
+
+        self.announcer.note_change()
+        within(self.namespace, lambda: self._settle(elect, now))
 
     def read_profile(self, now: float = 0.0) -> NodeProfile:
-        """The report for the daemon."""
-        return within(
-            self.namespace, lambda: self.holder.read_profile(now, reads_addresses=self.reads_addresses)
-        )
+        """Reads the host while the daemon is down, and returns the report."""
+        self.announcer.note_change()
+        within(self.namespace, lambda: self._settle(None, now))
+        return self.announcer.profile()
 
     def take(self, *choices: Choice, now: float = 0.0) -> None:
-        """Acts on the daemon's response to the last report."""
-        before, self._choices = self._choices, {choice.address: choice for choice in choices}
-        changed = {address for address, _ in before.items() ^ self._choices.items()}
-        within(self.namespace, lambda: self.holder.reconcile(self._choices, changed, now, self.calico))
+        """Applies exactly these choices. The host is read only if the announcer asks for that."""
+        self.announcer.note_version("new", now)
+        within(self.namespace, lambda: self._settle(lambda: choices, now))
+
+    def _settle(self, elect: Callable[[], Sequence[Choice]] | None, now: float) -> None:
+        announcer = self.announcer
+        while announcer.wake_at <= now:
+            for packet in self.sockets.receive():
+                announcer.hear(*packet, now)
+            for action in announcer.step(now):
+                self.actions.append(action)
+                if not isinstance(action, messages.SendReport):
+                    self._perform(action, now)
+                elif elect:
+                    response = Response(
+                        "", known=True, choices=elect(), calico=self.calico, watched=self.watched
+                    )
+                    announcer.note_response(response, now)
+                else:
+                    announcer.note_report_error(1, now)
+            if self.host.has_changed(announcer.host.links):
+                announcer.note_change()
+
+    def _perform(self, action: messages.Action, now: float) -> None:
+        match action:
+            case messages.Listen() | messages.Probe() | messages.Announce():
+                self.sockets.perform(action)
+            case messages.ReadHost():
+                self.sockets.bind()
+                self.announcer.note_facts(self.host.read(action), now)
+            case messages.Hold():
+                self.announcer.note_held(action, self.host.hold(action), now)
+            case messages.SetRules():
+                self.rules = action
+                self.announcer.note_rules(action.serial, now)
+            case messages.Warn(reports):
+                self.reports.update_all("address", {str(report): report for report in reports})
+            case Report():
+                self.reports(action)
 
     def until(self, holds: Callable[[], object], *choices: Choice) -> None:
         """Turns of the loop, until a condition is true."""
@@ -104,5 +145,5 @@ class Node:
     def close(self) -> None:
         """Closes the sockets."""
         self.netlink.close()
-        for sockets in self.holder.conflict_watch.sockets.values():
-            sockets.close()
+        self.host.events.close()
+        self.sockets.perform(messages.Listen({}))

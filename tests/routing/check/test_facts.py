@@ -64,12 +64,12 @@ OPEN_INPUT = f"iptables -I INPUT -s {CLIENTS} -d 172.30.0.200 -p tcp --dport 80 
 WEB = Choice(
     ip_address("172.30.0.200"),
     "a/web",
-    is_remote=False,
+    mode="local",
     here=True,
     device="eth0",
     ports=frozenset({Port("tcp", 80)}),
 )
-FAR = WEB._replace(address=ip_address("172.30.0.201"), is_remote=True)
+FAR = WEB._replace(address=ip_address("172.30.0.201"), mode="remote")
 POD_SOURCES = "iptables -P FORWARD DROP; iptables -A FORWARD -s 10.32.0.0/16 -j ACCEPT"
 NODE_SOURCES = "iptables -A FORWARD -s 172.30.0.2 -j ACCEPT"
 NFT_POD_SOURCES = (

@@ -5,10 +5,10 @@ from __future__ import annotations
 from ipaddress import ip_address
 
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.handover import FORWARDING_S, Handovers
+from weaveipam.routing.services.service_rules import FORWARDING_S, Handovers
 
 ADDRESS, NODE = ip_address("192.0.2.200"), ip_address("192.0.2.1")
-MOVED = Choice(ADDRESS, "a/web", is_remote=False, here=True, previous=NODE)
+MOVED = Choice(ADDRESS, "a/web", "local", here=True, previous=NODE)
 
 
 def test_it_begins_before_the_address_is_taken() -> None:

@@ -23,11 +23,12 @@ from weaveipam.routing.cleanup import undo_kernel
 from weaveipam.routing.kernel.nft_netlink import generation
 from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
-from weaveipam.routing.services.gratuitous_arp import announce_addresses
+from weaveipam.routing.services.claims import OVERLAP_S
+from weaveipam.routing.services.driver.responder import read_responding
+from weaveipam.routing.services.driver.sockets import LinkSocket, announce_addresses
+from weaveipam.routing.services.holdings import LIFETIME_S
 from weaveipam.routing.services.interfaces import ROUTES_S
-from weaveipam.routing.services.probe_sockets import ProbeSockets
-from weaveipam.routing.services.responder import read_responding
+from weaveipam.routing.services.messages import Channel, Probe
 
 pytestmark = [
     pytest.mark.root,
@@ -41,7 +42,7 @@ OWN = {V4: "172.30.0.1", V6: "fd30::1"}
 
 def layer2(address: str, *, probes: bool = False) -> Choice:
     """A `layer2` address for this node."""
-    return local(address, probes=probes)._replace(is_layer2=True)
+    return local(address, probes=probes)._replace(mode="layer2", ports=frozenset())
 
 
 def run(namespace: str, *words: str) -> str:
@@ -60,14 +61,18 @@ def responders(client: str, address: str, frame: bytes = b"") -> set[str]:
 
     def ask() -> set[str]:
         responses: list[tuple[object, str]] = []
-        with closing(ProbeSockets("eth0", target.version)) as sockets:
+        probe = Probe(
+            Channel("addresses", "eth0", target.version), target, type(target)(0), hardware_of(client)
+        )
+        with LinkSocket(probe.channel) as sockets:
+            sockets.attach()
             if frame:
                 with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as raw:
                     raw.sendto(frame, ("eth0", 0))
             else:
-                sockets.probe_segment(target)
+                sockets.probe(probe)
             while own not in dict(responses):
-                sockets.probe_segment(own)
+                sockets.probe(probe._replace(address=own))
                 time.sleep(0.02)
                 responses += sockets.responses()
         return {hardware for claimed, hardware in responses if claimed == target}
@@ -128,7 +133,7 @@ def test_a_new_mac_address_is_announced(node: Node, client: str, choice: Choice)
     ip(client, f"neighbour replace {choice.address} lladdr {hardware_of(node.namespace)} dev eth0 nud stale")
 
     ip(node.namespace, f"link set eth0 address {hardware}")
-    node.read_profile()
+    node.read_profile(0.1)
 
     wait_until(lambda: ip(client, f"neighbour show {choice.address}")[0]["lladdr"] == hardware)
 
@@ -175,12 +180,12 @@ def test_only_translated_packets_pass(node: Node, client: str, address: str) -> 
 def test_an_address_that_ipvs_has_bound_is_delivered(node: Node, client: str, address: str) -> None:
     """Packets reach the input hook, where IPVS takes them, so the address needs the port filter."""
     node.reconcile(layer2(address))
-    assert not node.holder.is_exposed(layer2(address))
+    assert not node.rules.services
     ip(node.namespace, "link add kube-ipvs0 type bridge")
     ip(node.namespace, f"address add {address} dev kube-ipvs0" + " nodad" * (address == V6))
     node.reconcile(layer2(address))
 
-    assert node.holder.is_exposed(layer2(address))
+    assert node.rules.services
     with pytest.raises(ConnectionRefusedError):
         within(client, lambda: socket.create_connection((address, 9), PATIENCE_S))
 
@@ -286,17 +291,15 @@ def test_a_handover(segments: Segments, node: Node, address: str) -> None:
     """Each of two nodes recognizes the other, and the first keeps the address until the second has it."""
     choice = layer2(address, probes=True)
     moved = choice._replace(here=False, node="other", device=None)
-    node.until(lambda: node.holder.local, choice)
+    node.until(lambda: node.announcer.profile().held, choice)
     with closing(Node(segments.add("other", 0, 2))) as other:
-        other.until(lambda: other.read_profile().conflicts, choice)
-        assert [hardware_of(node.namespace)] == [*other.read_profile().conflicts.values()]
+        other.until(lambda: other.announcer.profile().conflicts, choice)
+        assert [hardware_of(node.namespace)] == [*other.announcer.profile().conflicts.values()]
         other.take(choice, now=time.monotonic())
 
-        node.until(lambda: not node.holder.local, moved)
+        node.until(lambda: not node.announcer.profile().held, moved)
 
-        assert [hardware_of(other.namespace)] == [*node.read_profile().conflicts.values()]
-        for each in (node, other):
-            each.reconcile()  # ends the probes
+        assert other.announcer.profile().held
 
 
 def test_a_lost_address_ends_without_a_successor(node: Node) -> None:
@@ -305,12 +308,11 @@ def test_a_lost_address_ends_without_a_successor(node: Node) -> None:
     node.reconcile(kept, layer2(V4))
     for now in range(0, LIFETIME_S, 10):
         node.reconcile(kept, moved, now=now)
-    assert moved.address in node.holder.local
+    assert moved.address in node.announcer.profile().held
 
     node.reconcile(kept, moved, now=LIFETIME_S + OVERLAP_S)
 
     assert [kept.address] == [*within(node.namespace, read_responding)]
-    node.reconcile()  # ends the probes
 
 
 @both_families
@@ -321,11 +323,11 @@ def test_a_conflict_is_heard_behind_a_firewall(node: Node, client: str, address:
         "nft",
         "table inet host { chain incoming { type filter hook prerouting priority 0; drop; }; }",
     )
-    node.until(lambda: node.holder.local, layer2(address, probes=True))
+    node.until(lambda: node.announcer.profile().held, layer2(address, probes=True))
 
-    within(client, lambda: announce_addresses(socket.if_nametoindex("eth0"), [ip_address(address)]))
+    within(client, lambda: announce_addresses("eth0", [ip_address(address)]))
 
-    node.until(lambda: node.holder.listen(time.monotonic()), layer2(address, probes=True))
+    wait_until(node.sockets.receive)
 
 
 @both_families
@@ -336,7 +338,7 @@ def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
         node.reconcile(choice)
 
         assert {choice.address} == node.read_profile().held
-        assert bool(within(node.namespace, read_responding)) == choice.is_layer2 != bool(node.held())
+        assert bool(within(node.namespace, read_responding)) == (choice.mode == "layer2") != bool(node.held())
 
 
 @pytest.mark.parametrize("subnet", ["203.0.113.0/24", "2001:db8:d::/64"])
@@ -356,7 +358,7 @@ def test_a_vlan_without_an_address(segments: Segments, node: Node, subnet: str) 
     assert [(), (network,)] == [link.routes for link in node.read_profile().links]
 
     taken = choice._replace(address=network[9], skips_dad=False)
-    node.until(lambda: node.read_profile().conflicts, choice, taken)
+    node.until(lambda: node.announcer.profile().conflicts, choice, taken)
 
     ip(node.namespace, "link del public")
     node.reconcile(choice, now=time.monotonic())

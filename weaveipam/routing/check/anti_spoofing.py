@@ -21,7 +21,7 @@ from pathlib import Path
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.kernel.addresses import read_own_addresses
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, ETHERNET, IP, REPLY, REQUEST
+from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, REPLY, REQUEST, arp_packet
 from weaveipam.routing.model import IPVS_DEVICE, Address, Device
 
 _NEIGHBOURS = Path("/proc/thread-self/net/arp")
@@ -85,7 +85,7 @@ def _is_filtered(device: str, address: Address, own: Address, peers: Mapping[Add
 def _responds(link: socket.socket, sender: Address, peer: Address, hardware: bytes) -> bool:
     """Sends an ARP request from the address `sender` to a peer, and returns whether the peer responds."""
     device, *_, own_hardware = link.getsockname()
-    request = ARP_PACKET.pack(ETHERNET, IP, 6, 4, REQUEST, own_hardware, sender.packed, bytes(6), peer.packed)
+    request = arp_packet(REQUEST, own_hardware, sender.packed, bytes(6), peer.packed)
     link.sendto(request, (device, ARP, 0, 0, hardware))
     until = time.monotonic() + _WAIT_S
     with suppress(TimeoutError):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection
-from contextlib import closing, suppress
+from contextlib import suppress
 from ipaddress import IPv4Address
 
 from weaveipam.routing.check.diagnosis import Duplicate
@@ -17,7 +17,8 @@ from weaveipam.routing.kernel.addresses import read_own_addresses
 from weaveipam.routing.kernel.links import read_link, read_links
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Address
-from weaveipam.routing.services.probe_sockets import ProbeSockets
+from weaveipam.routing.services.driver.sockets import LinkSocket
+from weaveipam.routing.services.messages import Channel, Probe
 
 _PROBES, _GAP_S = 2, 0.06
 """The number of probes for each address, and the seconds to wait for a response to each."""
@@ -39,17 +40,19 @@ def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
                 link = read_link(netlink, device)
                 if link is not None and link.reach == "segment":
                     with suppress(OSError):
-                        duplicates |= _probe(interface.ip, link.name)
+                        duplicates |= _probe(interface.ip, link.name, link.hardware)
         # Ignore this host's own replies, which occur if it has a second device on the segment.
         own_macs = {link.hardware for link in (read_links(netlink) if duplicates else ())}
     return sorted(duplicate for duplicate in duplicates if duplicate.hardware not in own_macs)
 
 
-def _probe(address: Address, device: str) -> set[Duplicate]:
+def _probe(address: Address, device: str, own_hardware: str) -> set[Duplicate]:
     """Sends ARP probes for an address on a device, and returns the hosts that respond."""
-    with closing(ProbeSockets(device, address.version)) as sockets:
+    channel = Channel("addresses", device, address.version)
+    with LinkSocket(channel) as sockets:
+        sockets.attach()
         for _ in range(_PROBES):
-            sockets.probe_segment(address)
+            sockets.probe(Probe(channel, address, IPv4Address(0), own_hardware))
             time.sleep(_GAP_S)
         return {
             Duplicate(address, device, hardware)

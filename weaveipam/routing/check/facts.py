@@ -11,14 +11,14 @@ from pathlib import Path
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, ServicePort
+from weaveipam.routing.kernel.addresses import AddressEntry, read_addresses
 from weaveipam.routing.kernel.links import read_link
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import RouteLookup, look_up, next_hops
 from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
 from weaveipam.routing.model import IPVS_DEVICE, Address, Device, Prefix, View
-from weaveipam.routing.services.addresses import HostAddresses, read_host_addresses
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.responder import read_responding
+from weaveipam.routing.services.driver.responder import read_responding
 
 PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
@@ -46,11 +46,11 @@ def read_facts(
         source = own_address if has_own_address else None
         paths = [path for family in Family for path in _sample_paths(netlink, view, prefixes, family, source)]
         peers = _peer_routes(netlink, view)
-        addresses = read_host_addresses(netlink)
+        addresses = read_addresses(netlink)
         held = _held_services(netlink, addresses, choices)
         rp_filter_remedies = _rp_filter_remedies(netlink, addresses, held)
     ipvs = next((index for index, name in socket.if_nameindex() if name == IPVS_DEVICE), None)
-    proxied = {own.interface.ip for own in addresses.own if own.device == ipvs}
+    proxied = {it.assigned.interface.ip for it in addresses if it.header.device == ipvs and not it.is_service}
     samples = {(device, address.version): (address, device) for address, device in held.items()}
     remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
     devices = {path.to_address.device.name for path in remote} - {""}
@@ -100,30 +100,30 @@ def _peer_routes(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
     }
 
 
-def _ipvs_answers_arp(addresses: HostAddresses, proxied: Iterable[Choice]) -> bool:
+def _ipvs_answers_arp(addresses: Sequence[AddressEntry], proxied: Iterable[Choice]) -> bool:
     """
     Returns whether the host responds to ARP for the Service addresses on kube-proxy's IPVS device.
 
     kube-proxy's `strictARP` prevents that by setting `arp_ignore`. `remote` (BGP) addresses and IPv6
     addresses do not need the setting.
     """
-    local = [it.address for it in proxied if isinstance(it.address, IPv4Address) and not it.is_remote]
+    local = [it.address for it in proxied if isinstance(it.address, IPv4Address) and it.mode != "remote"]
     if not local:
         return False
-    subnets = (own for own in addresses.own if own.interface.network.num_addresses > 1)
+    subnets = (it.assigned for it in addresses if it.header.has_neighbours and not it.is_service)
     devices = [socket.if_indextoname(own.device) for own in subnets if min(local) in own.interface.network]
     return any(device_sysctl(device, "arp_ignore") not in _ARP_BY_DEVICE for device in devices or ["all"])
 
 
 def _held_services(
-    netlink: Netlink, addresses: HostAddresses, choices: Mapping[Address, Choice]
+    netlink: Netlink, addresses: Sequence[AddressEntry], choices: Mapping[Address, Choice]
 ) -> dict[Address, Device]:
     """Returns the Service addresses that the kernel holds, each with the device of its clients."""
     devices = {name: Device(name, index) for index, name in socket.if_nameindex()}
     uplinks = {version: look_up(netlink, client).device.name for version, client in FAR_CLIENTS.items()}
-    present = {*read_responding(), *(held.interface.ip for held in addresses.held)}
+    present = {*read_responding(), *(it.assigned.interface.ip for it in addresses if it.is_service)}
     names = {
-        address: uplinks[address.version] if choice.is_remote else choice.device or ""
+        address: uplinks[address.version] if choice.mode == "remote" else choice.device or ""
         for address, choice in choices.items()
         if address in present
     }
@@ -131,12 +131,11 @@ def _held_services(
 
 
 def _rp_filter_remedies(
-    netlink: Netlink, addresses: HostAddresses, held: Mapping[Address, Device]
+    netlink: Netlink, addresses: Sequence[AddressEntry], held: Mapping[Address, Device]
 ) -> dict[str, int]:
     """Returns `Facts.rp_filter_remedies`."""
     default = {device for device, _ in next_hops(netlink, IPv4Address(0), FAR_CLIENTS[4])}
-    assigned = (*addresses.own, *addresses.held)
-    with_address = {device for interface, device in assigned if isinstance(interface, IPv4Address)}
+    with_address = {it.header.device for it in addresses if it.header.family == socket.AF_INET}
     remedies = {}
     for name, index in {device for address, device in held.items() if isinstance(address, IPv4Address)}:
         link = read_link(netlink, index)

@@ -185,7 +185,7 @@ class HostInspector:
         reports += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
         if self._config.monitor_paths:
             # Other nodes ignore ARP from a remote address, because they have it too.
-            local = {key: device for key, device in facts.announced.items() if not choices[key].is_remote}
+            local = {key: device for key, device in facts.announced.items() if choices[key].mode != "remote"}
             reports += anti_spoofing_findings(local, facts.nodes)
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))

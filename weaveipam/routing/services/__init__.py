@@ -1,5 +1,1 @@
-"""
-Announces the Service addresses for which this node was elected, and detects failed nodes.
-
-Start with `README.md` and `loop`. `claims` decides when this host adds or removes an address.
-"""
+"""Announces this node's Service addresses, and detects failed nodes. Start with `README.md`."""

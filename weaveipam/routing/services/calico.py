@@ -2,22 +2,22 @@
 Predicts whether Calico's IP autodetection could choose a Service or tunnel address as the node's address.
 
 Calico repeats the detection every minute, and moves its tunnels and BGP sessions to the result. Most methods
-take the first matching address of the newest matching interface, even if that address is deprecated. This
-module performs no I/O.
+take the first matching address of the newest matching interface, even if that address is deprecated.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, ip_address, ip_network
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import IPVS_DEVICE, TUNNEL_DEVICE, Address, DeviceAddress
-from weaveipam.routing.services.addresses import HostAddresses
-from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.model import IPVS_DEVICE, TUNNEL_DEVICE, Address
+from weaveipam.routing.services.holdings import Holdings
+from weaveipam.routing.services.interfaces import Interfaces
+from weaveipam.routing.services.messages import NOWHERE, Place, is_on_interface
 
 _NEWEST = 2**32 - 1
 """
@@ -73,68 +73,46 @@ class Detection(NamedTuple):
         return not candidate.device.startswith(_SKIPPED_PREFIXES)
 
 
-def detections_in(response: Any) -> list[Detection]:
-    """Returns Calico's autodetection settings for this host, from the daemon's announcements response."""
-    entries = response.get("calico", ())
-    return [Detection(entry["version"], entry["method"], entry["address"]) for entry in entries]
-
-
-def addresses_in(detections: Iterable[Detection]) -> list[Address]:
-    """Returns the addresses that Calico has chosen. Annotations that are not addresses are skipped."""
-    addresses = []
+def _chosen(detections: Iterable[Detection]) -> Iterator[Address]:
+    """Yields the addresses that Calico has chosen. Annotations that are not addresses are skipped."""
     for detection in detections:
         with suppress(ValueError):
-            addresses.append(ip_address(detection.address))
-    return addresses
+            yield ip_address(detection.address)
 
 
 class CalicoGuard:
-    """
-    Decides, for one snapshot of the host, which devices can hold a Service address without confusing Calico.
+    """Decides, for one snapshot of the host, where a Service address cannot confuse Calico."""
 
-    Args:
-        detections: The autodetection methods that may run on this host.
-        present: The host's addresses.
-        indices: The index of each device, by name.
-        inherited: The Service addresses that the host had when this process started.
-    """
-
-    def __init__(
-        self,
-        detections: Sequence[Detection],
-        present: HostAddresses,
-        indices: Mapping[str, int],
-        inherited: Collection[DeviceAddress],
-    ) -> None:
+    def __init__(self, detections: Sequence[Detection], host: Interfaces, holdings: Holdings) -> None:
         self._detections = detections
-        self._indices = indices
-        names = {index: name for name, index in indices.items() if name != IPVS_DEVICE}
+        self._indices = host.indices
+        self._holdings = holdings
+        names = {index: name for name, index in host.indices.items() if name != IPVS_DEVICE}
         self._own = [
-            Candidate(own.interface.ip, names[own.device], own.device)
-            for own in present.own
-            if own.device in names
+            Candidate(own.ip, names[index], index) for own, index in host.facts.own if index in names
         ]
-        # The prediction is pessimistic, so do not remove a Service address that is evidently harmless. That
-        # applies if it was in place before this process started or while the method is unknown, and Calico
-        # has not chosen any Service address of that IP version.
-        held = {str(assigned.interface.ip) for assigned in present.held}
-        chosen_versions = {detection.version for detection in detections if detection.address in held}
-        is_guess = not all(detection.method for detection in detections)
-        self._harmless = {
-            (assigned.interface.ip, names.get(assigned.device))
-            for assigned in present.held
-            if (is_guess or assigned in inherited) and assigned.interface.version not in chosen_versions
-        }
+        self._harmed_versions = {it.version for it in _chosen(detections) if is_on_interface(holdings[it])}
 
-    def is_at_risk(self, choice: Choice, device: str) -> bool:
-        """Returns whether Calico could choose the address if it were on `device`."""
-        index = _NEWEST if choice.is_remote else self._indices.get(device, _NEWEST)
-        new = Candidate(choice.address, device, index)
+    def is_at_risk(self, address: Address, place: Place) -> bool:
+        """Returns whether Calico could choose the address if it were in this place."""
+        index = _NEWEST if place.mode == "remote" else self._indices.get(place.device, _NEWEST)
+        new = Candidate(address, place.device, index)
         return any(detection.could_choose(new, self._own) for detection in self._detections)
 
-    def allows(self, choice: Choice, device: str) -> bool:
-        """Returns whether the address is safe on `device`, or is already there and does no harm."""
-        return (choice.address, device) in self._harmless or not self.is_at_risk(choice, device)
+    def allows(self, address: Address, place: Place) -> bool:
+        """
+        Returns whether the address is safe in this place, or is already there and evidently harmless.
+
+        The prediction is pessimistic. So an address stays if it was there before this process started, or
+        while the method is unknown, unless Calico has chosen any Service address of that IP version.
+        """
+        present = self._holdings[address]
+        if all(detection.method for detection in self._detections):
+            present &= (self._holdings.inherited or {}).get(address, NOWHERE)
+        is_there = any((it.mode, it.device) == (place.mode, place.device) for it in present)
+        return (is_there and address.version not in self._harmed_versions) or not self.is_at_risk(
+            address, place
+        )
 
 
 def _precedes(own: Candidate, new: Candidate) -> bool:

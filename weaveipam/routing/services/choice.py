@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 
 from weaveipam.routing.model import Address, Port
+from weaveipam.routing.services.calico import Detection
+from weaveipam.routing.services.messages import Mode
 from weaveipam.routing.services.node_probe import Target
 
 
@@ -15,8 +18,7 @@ class Choice(NamedTuple):
     address: Address
     services: str
     """The Services that use the address, as space-separated `NAMESPACE/NAME`."""
-    is_remote: bool
-    """Whether the address is announced in `remote` (BGP) mode, rather than on layer 2."""
+    mode: Mode
     here: bool
     """Whether this node should hold the address now."""
     node: str | None = None
@@ -47,55 +49,45 @@ class Choice(NamedTuple):
     """
     has_second_node: bool = False
     """Whether the other host that responds for the address is a node of this cluster."""
-    is_layer2: bool = False
-    """Whether the mode is `layer2`, in which the address is added to no interface."""
     other_devices: tuple[str, ...] = ()
     """The interfaces on which a `layer2` address is announced in addition to `device`."""
 
 
-class Choices:
-    """The choice for each Service address, kept up to date from complete or changes-only responses."""
+class Response(NamedTuple):
+    """A response of the daemon. `Announcements` in the API documents the fields."""
 
-    def __init__(self) -> None:
-        self.by_address: dict[Address, Choice] = {}
-        self.since: str | None = None
-        """The version to request the changes since, or None to request all addresses."""
-
-    def update(self, response: Any) -> set[Address]:
-        """Applies the response to a request with `since`, and returns the addresses whose choice differs."""
-        if response["version"] == self.since:
-            return set()
-        self.since = response["version"]
-        listed = {choice.address: choice for choice in choices_in(response)}
-        if response.get("since"):
-            removed = {
-                address for text in response["removed"] if (address := ip_address(text)) in self.by_address
-            }
-        else:
-            removed = self.by_address.keys() - listed.keys()
-        changed = {address for address, choice in listed.items() if choice != self.by_address.get(address)}
-        for address in removed:
-            del self.by_address[address]
-        self.by_address.update(listed)
-        return changed | removed
+    version: str | None = None
+    known: bool = False
+    choices: Sequence[Choice] = ()
+    removed: Sequence[Address] | None = None
+    """The deleted addresses if `choices` are only the changes, and otherwise None."""
+    members: str = ""
+    watched: Sequence[Target] = ()
+    calico: Sequence[Detection] = ()
+    checks_proxy_rules: bool = False
 
 
-def choices_in(response: Any) -> list[Choice]:
-    """Returns the choice for each Service address in a response."""
-    return [_parse_choice(entry, response["name"]) for entry in response["addresses"]]
+def parse_response(document: Any) -> Response:
+    """Converts the JSON form of a response."""
+    return Response(
+        document["version"],
+        document["known"],
+        [_parse_choice(entry, document["name"]) for entry in document["addresses"]],
+        [*map(ip_address, document["removed"])] if document.get("since") else None,
+        document["members"],
+        [*map(_parse_target, document["watched"])],
+        [Detection(it["version"], it["method"], it["address"]) for it in document.get("calico", ())],
+        document.get("checks_proxy_rules", False),
+    )
 
 
-def targets_in(response: Any) -> list[Target]:
-    """Returns the hosts that this node probes, according to a response."""
-    return [
-        Target(
-            address=ip_address(entry["address"]),
-            source=ip_address(entry["source"]),
-            is_fast=entry.get("is_fast", False),
-            **{field: entry[field] for field in ("node", "hardware", "device", "is_needed")},
-        )
-        for entry in response["watched"]
-    ]
+def _parse_target(entry: Any) -> Target:
+    return Target(
+        address=ip_address(entry["address"]),
+        source=ip_address(entry["source"]),
+        is_fast=entry.get("is_fast", False),
+        **{field: entry[field] for field in ("node", "hardware", "device", "is_needed")},
+    )
 
 
 def _parse_port(text: str) -> Port:
@@ -109,8 +101,7 @@ def _parse_choice(entry: Any, own_name: str) -> Choice:
         ports=None if ports is None else frozenset(map(_parse_port, ports)),
         address=ip_address(entry["address"]),
         services=" ".join(entry["services"]),
-        is_remote=entry["mode"] == "remote",
-        is_layer2=entry["mode"] == "layer2",
+        mode=entry["mode"],
         other_devices=tuple(entry.get("other_devices", ())),
         device=entry["device"] if entry["chosen"] == own_name and entry["reason"] != "NoNode" else None,
         previous=ip_address(entry["previous"]) if entry["previous"] else None,

@@ -1,5 +1,5 @@
 """
-Decides when this host adds or removes a layer 2 Service address. This module performs no I/O.
+Decides when this host adds or removes a layer 2 Service address.
 
 The daemon's election determines which node *should* have an address. To avoid a duplicate IP, the elected
 node first uses ARP or NDP probes to check whether another host *does* have it. This module uses the following
@@ -21,16 +21,8 @@ from typing import NamedTuple
 
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.services.holdings import LIFETIME_S
 
-LIFETIME_S = 60
-"""
-Seconds for which the kernel holds an address that is not renewed.
-
-This is long enough for the address to survive an upgrade of this process. The drawback is that if the process
-dies, another node may have to wait this long before it can take the address over.
-"""
-RENEWAL_S = 54
-"""All addresses are renewed when any of them has fewer seconds left."""
 PROBES_PER_ROUND = 3
 """The number of probes in one round."""
 RESPONSE_TIMEOUT_S = 0.06
@@ -65,7 +57,7 @@ class _Probe:
     """Whether the probes have shown that no other host has the address."""
 
 
-class Actions(NamedTuple):
+class Steps(NamedTuple):
     """The actions that the host must take now."""
 
     to_probe: list[Address]
@@ -95,11 +87,6 @@ class Claims:
         """The addresses that are being probed or handed over. The next `step` must include their choices."""
         return {*self._probes, *self._leaving}
 
-    @property
-    def outstanding(self) -> list[Address]:
-        """The addresses whose last probe may still get a response."""
-        return [address for address, probe in self._probes.items() if probe.sent]
-
     def step(
         self,
         choices: Collection[Choice],
@@ -107,7 +94,7 @@ class Claims:
         exempt: Collection[Address],
         responses: Mapping[Address, str],
         now: float,
-    ) -> Actions:
+    ) -> Steps:
         """
         Records the responses to probes, and returns what the host must do next.
 
@@ -143,9 +130,9 @@ class Claims:
         uncontested = self._probes.keys() - self.conflicts.keys()
         # A moving address stays until its overlap ends, and beyond that until the next node responds for it.
         overlaps = {address: until for address, until in self._leaving.items() if now < until}
-        # The responder renews all its addresses together, so the kernel would not end that wait.
+        # All addresses are renewed together, so the kernel would not end that wait.
         waiting = {address for address, until in self._leaving.items() if now < until + LIFETIME_S}
-        return Actions(
+        return Steps(
             to_probe,
             hold,
             leaving=overlaps.keys() | (waiting & uncontested),

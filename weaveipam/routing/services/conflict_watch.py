@@ -10,15 +10,13 @@ here too, and show whether the conflict lasts.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
-from contextlib import suppress
-from socket import if_indextoname
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.probe_sockets import ProbeSockets
+from weaveipam.routing.services.messages import Channel
 
 LASTING_S = 10.0
 """Seconds for which another host must use an address before that is reported. A handover is shorter."""
@@ -37,71 +35,63 @@ class _Sighting(NamedTuple):
 
 
 class ConflictWatch:
-    """Listens on each link and IP version in which this host holds addresses."""
+    """Listens for other hosts that use the addresses which this host probes or holds."""
 
     def __init__(self) -> None:
-        self._devices: dict[Address, Collection[int]] = {}
-        """The device indexes of each watched address."""
-        self._counts: Counter[tuple[int, int]] = Counter()
-        """The number of watched addresses, by device index and IP version."""
-        self.sockets: dict[tuple[int, int], ProbeSockets] = {}
-        """The sockets, with the same keys. Call `read` when one of them is readable."""
+        self._devices: dict[Address, Collection[str]] = {}
+        self._held: set[Address] = set()
+        self._counts: Counter[Channel] = Counter()
+        self.channels: dict[Channel, range] = {}
+        """For each channel, a range with all its addresses, so that the kernel drops most unrelated ARP."""
+        self._responses: dict[Address, str] = {}
         self.suspects: dict[Address, _Sighting] = {}
 
-    def watch(self, scope: Iterable[Address], devices: Mapping[Address, Collection[int]]) -> None:
-        """Watches the addresses in `devices`, and stops watching the other addresses in `scope`."""
-        for address in scope:
-            self._counts.subtract((device, address.version) for device in self._devices.pop(address, ()))
-            if address in devices:
-                self._devices[address] = devices[address]
-                self._counts.update((device, address.version) for device in devices[address])
-            else:
-                self.suspects.pop(address, None)
-        self._counts = +self._counts  # drops the zeros
-        for key in self.sockets.keys() - self._counts.keys():
-            self.sockets.pop(key).close()
-        for key in self._counts:
-            with suppress(OSError):  # the probes report a missing capability
-                self._listen(*key, devices if key in self.sockets else self._devices)
+    def listen(self, address: Address, devices: Collection[str], *, is_held: bool) -> None:
+        """Sets the devices on which packets from an address count. Only a held one can become a suspect."""
+        number = int(address)
+        for channel in (Channel("addresses", device, address.version) for device in devices):
+            self._counts[channel] += 1
+            span = self.channels.get(channel, range(number, number))
+            self.channels[channel] = range(min(span.start, number), max(span.stop, number + 1))
+        for channel in (Channel("addresses", it, address.version) for it in self._devices.pop(address, ())):
+            self._counts[channel] -= 1
+            if not self._counts[channel]:
+                del self._counts[channel], self.channels[channel]
+        if devices:
+            self._devices[address] = devices
+        if devices and is_held:
+            self._held.add(address)
+        else:
+            self._held.discard(address)
+            self.suspects.pop(address, None)
 
-    def _listen(self, device: int, version: int, devices: Mapping[Address, Collection[int]]) -> None:
-        """Lets a link's socket receive the packets for these addresses too, but not all the segment's ARP."""
-        sockets = self.sockets.pop((device, version), None) or ProbeSockets(if_indextoname(device), version)
-        try:
-            if addresses := [key for key in devices if key.version == version and device in devices[key]]:
-                sockets.listen_for(addresses)
-        except OSError:
-            sockets.close()  # its filter would hide conflicts, so the next `watch` starts over
-            raise
-        self.sockets[device, version] = sockets
+    def take_responses(self) -> dict[Address, str]:
+        """Returns the MAC address that has used each address since the last call."""
+        responses, self._responses = self._responses, {}
+        return responses
 
-    def read(self, own: Collection[str], now: float) -> bool:
-        """Reads pending packets, except those from the MACs in `own`. Returns whether a suspect is new."""
-        count = len(self.suspects)
-        for (device, _), sockets in self.sockets.items():
-            with suppress(OSError):  # the link has gone down
-                for address, hardware in sockets.responses():
-                    if device in self._devices.get(address, ()) and hardware and hardware not in own:
-                        self._note(address, hardware, now)
-        return len(self.suspects) > count
-
-    def _note(self, address: Address, hardware: str, now: float) -> None:
+    def hear(self, device: str, address: Address, hardware: str, now: float) -> bool:
+        """Notes a packet from another host. Returns whether the address has become a suspect."""
+        if device not in self._devices.get(address, ()):
+            return False
+        # If several hosts respond, the result must not depend on their order.
+        self._responses[address] = max(hardware, self._responses.get(address, ""))
         if address in self.suspects:
             self.suspects[address] = _Sighting(hardware, self.suspects[address].first_at, now)
-        elif len(self.suspects) < SUSPECTS_MAX:
+        elif address in self._held and len(self.suspects) < SUSPECTS_MAX:
             self.suspects[address] = _Sighting(hardware, now, now)
+            return True
+        return False
 
-    def review(self, choices: Mapping[Address, Choice], now: float) -> dict[str, Report]:
-        """Forgets the conflicts that are over, and returns a warning for each that lasts, by address."""
-        reports = {}
+    def review(self, choices: Mapping[Address, Choice], now: float) -> Iterator[Report]:
+        """Forgets the conflicts that are over, and yields a warning for each that lasts."""
         for address, sighting in [*self.suspects.items()]:
             if now >= sighting.last_at + FORGET_S:
                 del self.suspects[address]
             elif choices[address].has_second_node:
                 self.suspects[address] = sighting._replace(first_at=now)
             elif sighting.last_at >= sighting.first_at + LASTING_S:
-                reports[str(address)] = _conflict_report(choices[address], sighting.hardware)
-        return reports
+                yield _conflict_report(choices[address], sighting.hardware)
 
 
 def _conflict_report(choice: Choice, hardware: str) -> Report:

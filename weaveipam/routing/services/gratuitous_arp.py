@@ -1,135 +1,70 @@
-"""Sends gratuitous ARP and unsolicited neighbour advertisements, so that neighbours update their caches."""
+"""Schedules gratuitous ARP and unsolicited neighbour advertisements, which update the neighbours' caches."""
 
 from __future__ import annotations
 
-import errno
 import heapq
-import itertools
 import math
-import socket
-from ipaddress import IPv4Address
-from typing import NamedTuple
+from collections.abc import Container, Iterable
 
-from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.kernel.packets import (
-    ADVERTISEMENT,
-    ALL_NODES,
-    ARP,
-    ARP_PACKET,
-    BROADCAST,
-    ETHERNET,
-    IP,
-    IPV6,
-    OVERRIDE,
-    REPLY,
-    REQUEST,
-    TARGET_OPTION,
-    multicast_hardware,
-    ndp_packet,
-)
-from weaveipam.routing.model import Address, DeviceAddress
-from weaveipam.system.log import PlainLog
+from weaveipam.routing.model import Address
+from weaveipam.routing.services.holdings import LIFETIME_S
+from weaveipam.routing.services.messages import NOWHERE, Announce, Places
 
-SEND_AT_S = (0.0, 0.5, 1.5, 3.0, 11.0)
+SEND_AT_S = (0.0, 0.5, 1.5, 3.0, 11.0, LIFETIME_S + 1.0)
 """
 When to send announcements, in seconds after the first.
 
-They are repeated because packets can be lost, and because another node may still respond for the address.
+Packets can be lost, and the previous node may respond until its lease has expired.
 """
 
 
-class _Due(NamedTuple):
-    at: float
-    schedule: int
-    started_at: float
-    assigned: DeviceAddress
-
-
 class GratuitousArp:
-    """
-    The schedule of announcements for each Service address.
+    """The schedule of announcements for each address that stays on this host."""
 
-    An address is announced at the times in `SEND_AT_S`, and once more after `last_s` seconds, by which time
-    it has expired on the previous node.
-    """
-
-    def __init__(self, log: PlainLog, last_s: float) -> None:
-        self._log = log
-        self._after_s = (*SEND_AT_S, last_s)
-        self._queue: list[_Due] = []
-        """The next announcement of each schedule, as a heap."""
-        self._schedules: dict[DeviceAddress, int] = {}
-        """The number of each address's current schedule. Entries of other schedules in `_queue` are void."""
-        self._numbers = itertools.count()
+    def __init__(self) -> None:
+        self.places: dict[Address, Places] = {}
+        self._started_at: dict[Address, float] = {}
+        self._queue: list[tuple[float, float, int, Address]] = []
+        """A heap of due time, start time, IP version and address. An outdated start time voids an entry."""
 
     @property
     def due_at(self) -> float:
-        """When `send_due` must be called again."""
-        return self._queue[0].at if self._queue else math.inf
+        """When `take_due` must be called again."""
+        return self._queue[0][0] if self._queue else math.inf
 
-    def start(self, assigned: DeviceAddress, now: float) -> None:
-        """Starts or restarts the announcements for an address."""
-        self._schedules[assigned] = number = next(self._numbers)
-        heapq.heappush(self._queue, _Due(now, number, now, assigned))
+    def update(self, address: Address, places: Places, now: float) -> bool:
+        """Starts or ends the announcements if an address has other places now, and returns whether it has."""
+        if places == self.places.get(address, NOWHERE):
+            return False
+        if places:
+            self.places[address] = places
+            self.repeat([address], now)
+        else:
+            del self.places[address], self._started_at[address]
+        return True
 
-    def cancel(self, assigned: DeviceAddress) -> None:
-        """Ends the announcements for an address, if any remain."""
-        self._schedules.pop(assigned, None)
-
-    def send_due(self, now: float) -> None:
-        """Sends the packets that are due."""
-        due: dict[int, list[Address]] = {}
-        while self._queue and self._queue[0].at <= now:
-            entry = heapq.heappop(self._queue)
-            if self._schedules.get(entry.assigned) != entry.schedule:
-                continue
-            due.setdefault(entry.assigned.device, []).append(entry.assigned.interface.ip)
-            times = (entry.started_at + after_s for after_s in self._after_s)
-            if (next_at := next((at for at in times if now < at), None)) is None:
-                self.cancel(entry.assigned)
-            else:
-                heapq.heappush(self._queue, entry._replace(at=next_at))
-        for device, addresses in due.items():
-            report = None
-            try:
-                announce_addresses(device, addresses)
-            except OSError as error:
-                report = unsent_report(error)
-            self._log.update(f"neighbours {device}", report)
-
-
-def unsent_report(error: OSError) -> Report:
-    """Returns the warning for an ARP or NDP packet that could not be sent."""
-    advice = ". The process needs the capability NET_RAW" if error.errno == errno.EPERM else ""
-    return Report.warning("neighbours-not-told", why=f"{error.strerror or error}{advice}")
-
-
-def announce_addresses(device: int, addresses: list[Address]) -> None:
-    """
-    Sends gratuitous ARP or an unsolicited neighbour advertisement for each address on a device.
-
-    Raises:
-        OSError: the process lacks the NET_RAW capability, or the device is down.
-    """
-    name = socket.if_indextoname(device)
-    with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as link:
-        link.bind((name, 0))
-        *_, kind, hardware = link.getsockname()
-        if kind != ETHERNET:
-            return
+    def repeat(self, addresses: Iterable[Address], now: float) -> None:
+        """Restarts the announcements of some addresses."""
         for address in addresses:
-            if isinstance(address, IPv4Address):
-                for packet in _arp_packets(address, hardware):
-                    link.sendto(packet, (name, ARP, 0, 0, BROADCAST))
-            else:
-                body = address.packed + TARGET_OPTION + hardware
-                packet = ndp_packet(ADVERTISEMENT, address.packed, ALL_NODES, body, OVERRIDE)
-                link.sendto(packet, (name, IPV6, 0, 0, multicast_hardware(ALL_NODES)))
+            if address in self.places and self._started_at.get(address) != now:
+                self._started_at[address] = now
+                heapq.heappush(self._queue, (now, now, address.version, address))
 
+    def repeat_on(self, devices: Container[str], now: float) -> None:
+        """Restarts the announcements of the addresses on some devices."""
+        self.repeat(
+            (key for key, places in self.places.items() if any(it.device in devices for it in places)), now
+        )
 
-def _arp_packets(address: IPv4Address, hardware: bytes) -> list[bytes]:
-    """Returns the request from RFC 5227, section 2.3, and a reply for devices that accept only replies."""
-    return [
-        ARP_PACKET.pack(ETHERNET, IP, 6, 4, operation, hardware, address.packed, target, address.packed)
-        for operation, target in ((REQUEST, bytes(6)), (REPLY, hardware))
-    ]
+    def take_due(self, now: float) -> list[Announce]:
+        """Returns the announcements that are due."""
+        due: dict[str, list[Address]] = {}
+        while self.due_at <= now:
+            _, started_at, version, address = heapq.heappop(self._queue)
+            if self._started_at.get(address) != started_at:
+                continue
+            for place in self.places[address]:
+                due.setdefault(place.device, []).append(address)
+            if later := [started_at + after_s for after_s in SEND_AT_S if now < started_at + after_s]:
+                heapq.heappush(self._queue, (later[0], started_at, version, address))
+        return [Announce(*entry) for entry in due.items()]

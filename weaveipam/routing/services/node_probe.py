@@ -2,31 +2,22 @@
 Probes the kernels of other nodes, to detect nodes that have lost power or no longer receive IP packets.
 
 A kernel responds even while its processes are busy or stopped, so these probes detect a failure sooner than
-gossip can. ARP or NDP probes show whether a node is up, and pings show whether it receives IP packets. The
-results classify a node as follows:
-
-- *quiet*: it has not responded to ARP or NDP for half a second, which suffices for `fast_failover` pools.
-- *silent*: it has not responded to ARP or NDP for a few seconds, and is considered down.
-- *deaf*: it responds to ARP or NDP, but no longer to pings.
-
-`segment_watch` decides which nodes to probe and when, and `probe_sockets` sends the packets.
+gossip can. ARP or NDP probes show whether a node is up, and pings show whether it receives IP packets.
+`segment_watch` decides which nodes to probe and when. `README.md` defines the words for the results.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import NamedTuple, Protocol
+from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
 
 from weaveipam.core.protocol.node_profile import ProbeResults
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
-from weaveipam.routing.services.gratuitous_arp import unsent_report
+from weaveipam.routing.services.interfaces import Interfaces
+from weaveipam.routing.services.messages import Channel, Probe
 from weaveipam.routing.services.segment_watch import FAST, PINGS, STEADY, SegmentWatch
-from weaveipam.system.log import PlainLog
-
-RETRY_S = 10.0
-"""Seconds to wait before retrying if probes cannot be sent."""
 
 
 class Target(NamedTuple):
@@ -48,95 +39,90 @@ class Target(NamedTuple):
     """Whether the target has an address from a `fast_failover` pool, and so is probed more often."""
 
 
-class Channel(NamedTuple):
-    """One kind of probe (ping, or ARP/NDP) in one IP version on one interface."""
-
-    device: str
-    version: int
-    is_ping: bool
-
-
-class Prober(Protocol):
-    """The sender of one channel's probes. Its methods may raise OSError."""
-
-    def probe_host(self, address: Address, hardware: str, source: Address, /) -> None:
-        """Sends one probe to the host with this IP address and MAC address."""
-
-    def responses(self) -> Iterable[tuple[Address, str]]:
-        """Returns the IP address and the MAC address in each response since the last call."""
-
-    def close(self) -> None:
-        """Closes the prober's sockets."""
-
-
 class NodeProbes:
-    """The probes of the nodes that this host monitors. Only the probers from `open_prober` perform I/O."""
+    """The probes of the nodes that this host monitors."""
 
-    def __init__(self, open_prober: Callable[[Channel], Prober], log: PlainLog) -> None:
-        self._open_prober = open_prober
-        self._log = log
-        self._channels: dict[Channel, tuple[SegmentWatch, Prober]] = {}
+    def __init__(self, host: Interfaces) -> None:
+        self._host = host
+        self.channels: dict[Channel, dict[Address, Target]] = {}
+        self._watches: dict[Channel, SegmentWatch] = {}
+        self._heard: dict[Channel, set[Address]] = {}
+        self._pinged_gateways: set[Address] = set()
+        """Gateways that respond to pings. Their ARP is ignored, as a hypervisor can respond for them."""
         self._responding: Collection[Address] = ()
-        self.probe_results = ProbeResults()
-        """The latest results. Safe to read from other threads."""
+        self.results = ProbeResults()
+        self.due_at = math.inf
 
-    def reconcile(self, targets: Collection[Target], now: float) -> float:
-        """Reads responses, and sends the probes that are due. Returns the time at which to call it again."""
-        by_channel: dict[Channel, dict[Address, Target]] = {}
-        for target in targets:
-            for is_ping in (False, True):
-                channel = Channel(target.device, target.address.version, is_ping)
-                by_channel.setdefault(channel, {})[target.address] = target
-        for channel in self._channels.keys() - by_channel.keys():
-            self._close(channel)
-        due_at, report = math.inf, None
-        for channel, neighbours in by_channel.items():
-            try:
-                due_at = min(due_at, self._run_channel(channel, neighbours, now))
-            except OSError as error:  # gossip still detects a failed node, only later
-                due_at, report = min(due_at, now + RETRY_S), unsent_report(error)
-                self._close(channel)
-        self._log.update("node probes", report)
-        self._update_results({target.address: target.node for target in targets})
-        return due_at
+    def set_targets(self, targets: Iterable[Target]) -> None:
+        """Replaces the targets. They can be outdated, and a probe must not claim a lost address."""
+        links = (
+            it
+            for it in self._host.links.values()
+            if self._host.facts.can_probe and self._host.can_send(it.name)
+        )
+        sources = {(link.name, own.ip) for link in links for own in link.addresses}
+        channels: dict[Channel, dict[Address, Target]] = {}
+        for target in (it for it in targets if (it.device, it.source) in sources):
+            channel = Channel("nodes", target.device, target.address.version)
+            channels.setdefault(channel, {})[target.address] = target
+            channels[channel._replace(kind="pings")] = channels[channel]
+        if channels != self.channels:
+            self.channels = channels
+            self._watches = {channel: self._watches.get(channel) or SegmentWatch() for channel in channels}
+            self._heard = {channel: self._heard.get(channel, set()) for channel in channels}
+            self._pinged_gateways &= {address for found in channels.values() for address in found}
+            self.due_at = -math.inf
 
-    def _run_channel(self, channel: Channel, targets: Mapping[Address, Target], now: float) -> float:
-        """Runs a channel's next round of probes if it is due, and returns the time of the following round."""
-        if channel not in self._channels:
-            self._channels[channel] = SegmentWatch(), self._open_prober(channel)
-        watch, prober = self._channels[channel]
-        if now >= watch.due_at:
-            is_fast = any(target.is_fast for target in targets.values())
-            if channel.is_ping:
-                pace = PINGS
-            elif is_fast:
-                pace = FAST
-            else:
-                pace = STEADY
-            watched = {address: target.is_needed for address, target in targets.items()}
-            watch.gateway = next((address for address, target in targets.items() if not target.node), None)
-            for address in watch.round(watched, pace, dict(prober.responses()), now):
-                prober.probe_host(address, targets[address].hardware, targets[address].source)
-        return watch.due_at
+    def hear(self, channel: Channel, address: Address) -> None:
+        """Notes a response."""
+        target = self.channels.get(channel, {}).get(address)
+        if target is None or (channel.kind == "nodes" and address in self._pinged_gateways):
+            return
+        self._heard[channel].add(address)
+        if channel.kind == "pings" and not target.hardware:
+            self._pinged_gateways.add(address)
+            self._heard[channel._replace(kind="nodes")].add(address)
 
-    def _update_results(self, names: Mapping[Address, str]) -> None:
-        """Updates `probe_results`, and logs the changes. `names` maps addresses to node names."""
-        links = {key.device: watch for key, (watch, _) in self._channels.items() if not key.is_ping}
-        pings = [watch for key, (watch, _) in self._channels.items() if key.is_ping]
+    def step(self, now: float) -> Iterator[Probe | Report]:
+        """Runs the rounds that are due, and updates `results`."""
+        for channel, watch in self._watches.items():
+            if now >= watch.due_at:
+                yield from self._run_round(channel, watch, now)
+        self.due_at = min((watch.due_at for watch in self._watches.values()), default=math.inf)
+        yield from self._update_results()
+
+    def _run_round(self, channel: Channel, watch: SegmentWatch, now: float) -> Iterator[Probe]:
+        targets = self.channels[channel]
+        pace = FAST if any(target.is_fast for target in targets.values()) else STEADY
+        watched = {address: target.is_needed for address, target in targets.items()}
+        watch.gateway = next((address for address, target in targets.items() if not target.node), None)
+        heard, self._heard[channel] = self._heard[channel], set()
+        sender = self._host.links[self._host.indices[channel.device]].hardware
+        for address in watch.round(watched, PINGS if channel.kind == "pings" else pace, heard, now):
+            # Without a source address, a node that is configuring its own address would take the probe for a
+            # conflict, and stay offline (RFC 5227, section 2.1.1).
+            probe = Probe(channel, address, targets[address].source, sender, targets[address].hardware)
+            if channel.kind == "nodes" and address not in self._pinged_gateways:
+                yield probe
+            if channel.kind == "pings" or not probe.receiver:
+                yield probe._replace(channel=channel._replace(kind="pings"))
+
+    def _update_results(self) -> Iterator[Report]:
+        names = {address: it.node for targets in self.channels.values() for address, it in targets.items()}
+        links = {key.device: watch for key, watch in self._watches.items() if key.kind == "nodes"}
+        pings = [watch for key, watch in self._watches.items() if key.kind == "pings"]
         responding = [address for watch in links.values() for address in watch.responding]
         lost_pings = {address for watch in pings for address in watch.unheard}
-        before, after = (
-            self.probe_results,
-            ProbeResults(
-                quiet=tuple(address for watch in links.values() for address in watch.quiet),
-                silent=tuple(address for watch in links.values() for address in watch.silent),
-                deaf=tuple(address for watch in pings for address in watch.silent if address in responding),
-                isolated=tuple(device for device, watch in links.items() if watch.is_isolated),
-                is_deaf=any(watch.is_isolated for watch in pings),
-                has_lost_gateway=any(watch.has_lost_gateway for watch in links.values()),
-                heard=tuple(address for watch in links.values() for address in watch.heard),
-                unheard=tuple(key for watch in links.values() for key in watch.unheard if key in lost_pings),
-            ),
+        before = self.results
+        after = ProbeResults(
+            quiet=tuple(address for watch in links.values() for address in watch.quiet),
+            silent=tuple(address for watch in links.values() for address in watch.silent),
+            deaf=tuple(address for watch in pings for address in watch.silent if address in responding),
+            isolated=tuple(device for device, watch in links.items() if watch.is_isolated),
+            is_deaf=any(watch.is_isolated for watch in pings),
+            has_lost_gateway=any(watch.has_lost_gateway for watch in links.values()),
+            heard=tuple(address for watch in links.values() for address in watch.heard),
+            unheard=tuple(key for watch in links.values() for key in watch.unheard if key in lost_pings),
         )
         lost = {*after.quiet, *after.silent}.difference(before.quiet, before.silent)
         responding = [address for address in responding if address not in after.quiet]
@@ -145,22 +131,14 @@ class NodeProbes:
             return [{"node": names.get(address, ""), "address": str(address)} for address in addresses]
 
         for fields in log_fields({*responding}.difference(self._responding)):
-            self._log(Report.info("node-answers", **fields))
+            yield Report.info("node-answers", **fields)
         for fields in log_fields(lost):
-            self._log(Report.info("node-silent", **fields))
+            yield Report.info("node-silent", **fields)
         for fields in log_fields({*after.deaf}.difference(before.deaf)):
-            self._log(Report.info("node-drops-packets", **fields))
+            yield Report.info("node-drops-packets", **fields)
         for device in {*after.isolated}.difference(before.isolated):
-            self._log(Report.info("segment-silent", device=device))
+            yield Report.info("segment-silent", device=device)
         # A node counts once when it stops responding, and again when it goes from quiet to silent.
         silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))
-        self._responding, self.probe_results = responding, after._replace(silences=silences)
-
-    def _close(self, channel: Channel) -> None:
-        if channel in self._channels:
-            self._channels.pop(channel)[1].close()
-
-    def close(self) -> None:
-        """Closes the sockets."""
-        for channel in [*self._channels]:
-            self._close(channel)
+        self._responding = responding
+        self.results = after._replace(silences=silences)

@@ -9,7 +9,7 @@ two cases apart, the host probes two kinds of neighbour:
 
 Probes are sent in *rounds*. A neighbour's *waiting time* is how long it has failed to respond. It is the sum
 of the scheduled pauses between rounds rather than clock time, so that a delay in this process cannot make a
-neighbour look silent. This module performs no I/O.
+neighbour look silent.
 """
 
 from __future__ import annotations

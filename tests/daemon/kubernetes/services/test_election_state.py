@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from random import Random
 
 import pytest
 
@@ -17,7 +16,7 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.election_timers import FIRST_REPORT_TIMEOUT_S
 from weaveipam.daemon.kubernetes.services.members import ABANDON_S, SUSPECT_S, Members
-from weaveipam.routing.services.loop import WAIT_S
+from weaveipam.routing.services.announcer import WAIT_S
 
 pytestmark = pytest.mark.computes
 
@@ -86,16 +85,6 @@ def seconds_until(segment: Segment, holds: Callable[[], object]) -> float:
         assert segment.cluster.now < began + 180, segment.changes
         segment.run(0.05)
     return segment.cluster.now - began
-
-
-def assert_calm(segment: Segment) -> None:
-    """Asserts that each address has exactly one holder, and that all daemons agree on it."""
-    for service in segment.names:
-        shown = {
-            (entry["node"], entry["second"])
-            for entry in (segment.entry(name, service) for name in segment.names)
-        }
-        assert {(segment.holders(service), None)} == shown, segment.changes
 
 
 @pytest.mark.slow
@@ -235,15 +224,8 @@ def test_the_old_node_of_a_drain_waits_for_a_slow_one(slow_s: float) -> None:
         segment.run(0.1)
         assert segment.holders("a"), segment.changes
 
-    assert_calm(segment)
+    segment.assert_calm()
     assert "a" != segment.holders("a")
-
-
-def cut(segment: Segment, names: str, seconds: float) -> None:
-    """Isolates these nodes from the others for a while. Their links stay up."""
-    segment.cluster.cut = {*names}
-    segment.run(seconds)
-    segment.cluster.cut = set()
 
 
 @pytest.mark.slow
@@ -261,7 +243,7 @@ def test_scaling_and_restarts_move_nothing(names: str) -> None:
         segment.run(10)
 
     assert [] == segment.changes
-    assert_calm(segment)
+    segment.assert_calm()
 
 
 @pytest.mark.slow
@@ -272,7 +254,7 @@ def test_a_returning_node_takes_nothing_back(names: str, seconds: float, *, has_
     """Clients stay with the node that took over, even if the first one still has the address."""
     segment = Segment(names)
     if has_power:
-        cut(segment, "a", seconds)
+        segment.cut("a", seconds)
     else:
         segment.power_off("a")
         segment.run(seconds)
@@ -282,7 +264,7 @@ def test_a_returning_node_takes_nothing_back(names: str, seconds: float, *, has_
     segment.run(CALM_S)
 
     assert [("a", "drops")] * has_power == [change[1:3] for change in segment.changes]
-    assert_calm(segment)
+    segment.assert_calm()
 
 
 @pytest.mark.slow
@@ -294,49 +276,11 @@ def test_the_side_of_the_clients_wins_a_partition(names: str, seconds: float, *,
     segment = Segment(names, has_gateway=has_gateway)
     segment.endpoints = dict.fromkeys(names, names)
 
-    cut(segment, "ab", seconds)
+    segment.cut("ab", seconds)
     segment.run(CALM_S)
 
     assert names[2:] == "".join(map(segment.holders, names[2:]))
-    assert_calm(segment)
-
-
-def disturb(segment: Segment, rng: Random) -> tuple[str, str]:
-    """Injects a random fault, and ends it. Returns its description, and the Services that may move."""
-    name, seconds = rng.choice(segment.names), rng.choice([4, 10, 40, 150]) * rng.uniform(0.5, 1)
-    some = "".join(rng.sample(segment.names, rng.randrange(len(segment.names)) + 1))
-    services = "".join(service for service in segment.names if segment.holders(service) == name)
-    kind = rng.choice(["gap", "gap", "cut", "cut", "partition", "restart", "power", "deaf", "drain", "scale"])
-    match kind:
-        case "gap":
-            cut(segment, rng.choice([name, some]), rng.uniform(1.5, 2.5))
-            services = ""
-        case "cut":
-            cut(segment, name, seconds)
-        case "partition":
-            cut(segment, some, seconds)
-            services = segment.names
-        case "restart":
-            segment.stop(name)
-            segment.run(min(seconds, 40))
-            segment.start(name)
-            services = ""
-        case "power":
-            segment.power_off(name)
-            segment.run(4)
-            assert all(map(segment.holders, segment.names))
-            segment.run(seconds)
-            segment.start(name)
-        case "deaf":
-            segment.deaf.add(name)
-            segment.run(seconds)
-            segment.deaf.clear()
-        case "scale":
-            segment.endpoints = dict.fromkeys(segment.names, some)
-            services = ""
-        case _:
-            segment.drain(name, some[0])
-    return f"{kind} of {name} or {some}, {seconds:.1f} s until {segment.cluster.now:.1f}", services
+    segment.assert_calm()
 
 
 def test_forwarding_lasts_until_the_previous_daemon_is_dead() -> None:
@@ -367,31 +311,6 @@ def test_draining_nodes_whose_endpoints_are_elsewhere() -> None:
 
     assert ["d"] * 4 == [segment.holders(service) for service in "abcd"]
     assert ["d"] * 3 == [node for _, node, change, _ in segment.changes if change == "takes"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(50))
-def test_drawn_events(seed: int) -> None:
-    """
-    Under random faults, an address moves only for a reason, and its last holder never drops it.
-
-    Once the faults have ended, each address has one holder.
-    """
-    rng = Random(seed)
-    segment = Segment("abcdefg"[: rng.choice([2, 3, 3, 4, 5, 7])], seed)
-    for _ in range(8):
-        segment.changes.clear()
-        counts = dict.fromkeys(segment.addresses.values(), 1)
-
-        event, services = disturb(segment, rng)
-        segment.run(CALM_S)
-        segment.cordoned.clear()
-
-        for _, _, change, address in segment.changes:
-            counts[address] += 1 if change == "takes" else -1
-            assert address in map(segment.addresses.get, services), (event, segment.changes)
-            assert counts[address] > event.startswith("power"), (event, segment.changes)
-        assert_calm(segment)
 
 
 @pytest.mark.slow

@@ -24,7 +24,8 @@ from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.kube.service_status import Announced, Announcers
-from weaveipam.routing.services.choice import Choices, choices_in
+from weaveipam.routing.services.choice import parse_response
+from weaveipam.routing.services.session import Session
 
 pytestmark = pytest.mark.computes
 
@@ -240,7 +241,7 @@ def random_changes(world: World, seed: int, count: int) -> Iterator[int]:
 def compare_with_full_election(seed: int, results: type[ElectionResults] = ElectionResults) -> None:
     """Asserts after each random change that the daemon and a client have the result of a full election."""
     world = World({name: plain_profile(name) for name in NAMES[:4]})
-    daemon, oracle, client = Daemon(world), ElectionState(ME, dict(world.hosts), 0), Choices()
+    daemon, oracle, client = Daemon(world), ElectionState(ME, dict(world.hosts), 0), Session()
     daemon.state.results = results(ME)
     for number in random_changes(world, seed, 400):
         # A host name among the node's addresses is ignored, but a new one makes the oracle build its view
@@ -259,8 +260,8 @@ def compare_with_full_election(seed: int, results: type[ElectionResults] = Elect
         response = json.loads(oracle.table.encode())
         assert (expected, response) == (profile, json.loads(daemon.state.table.encode()))
         if number % 3 == 0:
-            client.update(json.loads(daemon.state.table.encode(client.since)))
-            assert {choice.address: choice for choice in choices_in(response)} == client.by_address
+            client.receive(parse_response(json.loads(daemon.state.table.encode(client.response.version))))
+            assert {choice.address: choice for choice in parse_response(response).choices} == client.choices
 
 
 @pytest.mark.slow

@@ -1,14 +1,12 @@
-"""Service addresses in a real kernel."""
+"""`local` and `remote` addresses, and conflicts, in a real kernel."""
 
 from __future__ import annotations
 
-import io
 import select
-import socket
 import time
 from collections.abc import Iterator
 from contextlib import closing
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_address
 from random import Random
 
 import pytest
@@ -17,21 +15,20 @@ from simulations.testbeds.hosts.namespaces import ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from support.holding import V4, V6, Node, ip, local, remote
-from weaveipam.config.routes import RoutesConfig, load_routes
-from weaveipam.core.protocol.reports import Level
+from weaveipam.config.routes import load_routes
 from weaveipam.errors import ConfigError
-from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.model import DeviceAddress
+from weaveipam.routing.kernel.addresses import SERVICE_METRIC
 from weaveipam.routing.pods.underlay import read_underlay
-from weaveipam.routing.services.address_holder import FULL_PASS_S, SETTLING_S, AddressHolder
-from weaveipam.routing.services.addresses import LinkEvents, add_request, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.claims import LIFETIME_S, OVERLAP_S
+from weaveipam.routing.services.claims import OVERLAP_S
 from weaveipam.routing.services.conflict_watch import FORGET_S, LASTING_S
-from weaveipam.routing.services.gratuitous_arp import announce_addresses
+from weaveipam.routing.services.driver.interface_holder import remove_all
+from weaveipam.routing.services.driver.sockets import announce_addresses
+from weaveipam.routing.services.holdings import LIFETIME_S
 from weaveipam.routing.services.interfaces import CARRIER_S, RECOVERY_S
-from weaveipam.system.log import PlainLog
+from weaveipam.routing.services.messages import Hold, Probe, ReadHost
+from weaveipam.routing.services.planner import FULL_PASS_S, SETTLING_S
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
 
@@ -59,33 +56,28 @@ def test_addresses_are_renewed_together(node: Node) -> None:
     """Addresses are renewed together, because each IPv6 renewal makes the kernel send packets."""
     choices = (local(V4), local("172.30.0.201"))
     node.reconcile(*choices)
-    for choice, left_s in zip(choices, (LIFETIME_S // 2, LIFETIME_S - 10), strict=True):
-        place = DeviceAddress(
-            ip_interface((choice.address, 24)), ip(node.namespace, "link show eth0")[0]["ifindex"]
-        )
-        node.netlink.apply(add_request(place, left_s, has_route=False))
+    ip(
+        node.namespace,
+        f"address change {V4}/24 dev eth0 valid_lft 20 preferred_lft 0 metric {SERVICE_METRIC}",
+    )
 
-    node.reconcile(*choices)
+    node.reconcile(*choices, now=10)
 
     assert min(node.held().values()) > LIFETIME_S - 10
 
 
 def test_the_work_follows_the_change(node: Node) -> None:
     """A change reconciles one address, and its notification does not make the loop read the others."""
+    set_sysctl(node.namespace, "net.ipv6.conf.eth0.disable_ipv6", "1")  # its addresses cause notifications
     choices = [local(f"172.30.0.{number}") for number in range(100, 200)]
     node.reconcile(*choices)
-    count, node.reads_addresses = node.holder.reconciled, False
-    with within(node.namespace, LinkEvents) as events:
-        for wanted in (choices[1:], choices[1:], choices):
-            node.reconcile(*wanted)
+    node.actions.clear()
+    for wanted in (choices[1:], choices[1:], choices):
+        node.take(*wanted)
+        assert len(wanted) == len(node.held())
 
-            assert {choice.address for choice in wanted} == node.read_profile().held
-            assert len(wanted) == len(node.held())
-            assert not events.consume((), node.holder.assigned.has)
-    node.reads_addresses = True
-    node.reconcile(*choices)
-
-    assert count + 2 == node.holder.reconciled
+    assert [1, 1] == [len(action.places) for action in node.actions if isinstance(action, Hold)]
+    assert not any(isinstance(action, ReadHost) for action in node.actions)
 
 
 @pytest.mark.parametrize("choice", [local(V4), local(V6), remote("198.51.100.7", 32)])
@@ -93,11 +85,9 @@ def test_drift_is_repaired(node: Node, choice: Choice) -> None:
     """An address that another program removes is noticed and added again, although no choice has changed."""
     node.reconcile(choice)
     (address,) = node.held()
-    with within(node.namespace, LinkEvents) as events:
-        ip(node.namespace, f"address del {address} dev {devices(node)[str(choice.address)]}")
-        assert events.consume((), node.holder.assigned.has)
+    ip(node.namespace, f"address del {address} dev {devices(node)[str(choice.address)]}")
 
-    node.reconcile(choice)
+    node.take(choice)
 
     assert [address] == [*node.held()]
 
@@ -119,22 +109,24 @@ def test_another_port_of_this_host_is_no_conflict(segments: Segments, node: Node
     """A packet with the MAC address of a port is the host's own, as when a `balance-alb` bond sends it."""
     choice = local(V4, probes=True)
     node.until(node.held, choice)
-    other = intrude(segments, node, V4)
+    other = segments.add("other", 0, 200)
+    assert ping(other, "fd30::1", 30) is not None
     hardware = ip(other, "link show eth0")[0]["address"]
     ip(node.namespace, "link add team address 02:00:00:00:00:07 type bridge")
     ip(node.namespace, f"link add port address {hardware} master team type veth")
     node.read_profile()
 
-    assert select.select(node.holder.conflict_watch.sockets.values(), [], [], 60)[0]
-    assert not node.holder.listen(time.monotonic())
+    within(other, lambda: announce_addresses("eth0", [choice.address]))
+    assert select.select(node.sockets.urgent, [], [], 60)[0]
+    listen(node, choice, time.monotonic(), 2 * LASTING_S)
+
+    assert not node.reports.standing()
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_changes_lead_where_full_passes_do(segments: Segments, node: Node, seed: int) -> None:
     """A host that reconciles only the changes has the same addresses and profile as one that covers all."""
     rng, choices = Random(seed), {}
-    node.read_profile()
-    node.reads_addresses = False
     with closing(Node(segments.add("oracle", 0, 2))) as oracle:
         for step in range(60):
             address = rng.choice([V4, "172.30.0.201", V6, "198.51.100.7", "198.51.100.8"])
@@ -148,12 +140,11 @@ def test_changes_lead_where_full_passes_do(segments: Segments, node: Node, seed:
             )
             choices.pop(rng.choice([*choices, "", "", ""]), None)
 
-            node.reconcile(*choices.values(), now=step)
+            node.take(*choices.values(), now=step)
             oracle.reconcile(*choices.values(), now=step * FULL_PASS_S)
 
             assert (devices(oracle), oracle.held().keys()) == (devices(node), node.held().keys())
-            assert oracle.read_profile().held == node.read_profile().held
-            assert oracle.holder.assigned.remote_prefixes() == node.holder.assigned.remote_prefixes()
+            assert oracle.announcer.profile().held == node.announcer.profile().held
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:
@@ -192,8 +183,8 @@ def test_a_duplicate_waits(segments: Segments, node: Node, address: str) -> None
     other = segments.add("other", 0, 200)
     assert ping(node.namespace, address, 30) is not None
     choice = local(address, probes=True)
-    node.until(lambda: node.read_profile().conflicts, choice)
-    assert ip(other, "link show eth0")[0]["address"] == node.read_profile().conflicts[choice.address]
+    node.until(lambda: node.announcer.profile().conflicts, choice)
+    assert ip(other, "link show eth0")[0]["address"] == node.announcer.profile().conflicts[choice.address]
     assert "address-announced" not in node.log.getvalue()
 
     ip(other, f"address del {address}/{64 if address == V6 else 24} dev eth0")
@@ -209,7 +200,7 @@ def intrude(segments: Segments, node: Node, address: str) -> str:
         other,
         f"address add {address}/64 dev eth0 nodad" if address == V6 else f"address add {V4}/24 dev eth0",
     )
-    within(other, lambda: announce_addresses(socket.if_nametoindex("eth0"), [ip_address(address)]))
+    within(other, lambda: announce_addresses("eth0", [ip_address(address)]))
     return other
 
 
@@ -217,8 +208,6 @@ def listen(node: Node, choice: Choice, since: float, seconds: float) -> float:
     """Runs the loop in fast motion, with a daemon that leaves the address here. Returns the time."""
     for step in range(int(seconds * 2)):
         time.sleep(0.01)
-        node.holder.listen(since + step / 2)
-        node.read_profile(since + step / 2)
         node.take(choice, now=since + step / 2)
     return since + seconds
 
@@ -241,7 +230,6 @@ def test_a_later_conflict_is_reported(segments: Segments, node: Node, address: s
 
     assert not node.reports.standing()
     assert "address-withdrawn" not in node.log.getvalue()
-    node.reconcile()  # ends the probes
 
 
 @pytest.mark.parametrize("other", ["node", "proxy"])
@@ -254,27 +242,24 @@ def test_nodes_and_proxy_arp_are_no_conflict(segments: Segments, host: str, othe
 
         listen(node, choice, time.monotonic(), 2 * LASTING_S)
 
-        assert bool(node.read_profile().conflicts) == (other == "node")
+        assert bool(node.announcer.profile().conflicts) == (other == "node")
         assert "service-address-conflict" not in node.log.getvalue()
-        node.reconcile()  # ends the probes
 
 
 def test_watching_for_conflicts_needs_no_work_for_each_address(segments: Segments, node: Node) -> None:
-    """One socket watches all addresses of a link, and a conflict reconciles only its own address."""
+    """One socket watches all addresses of a link, and a conflict probes only its own address."""
     choices = [local(f"172.30.0.{number}", probes=True) for number in range(100, 201)]
     node.until(lambda: len(node.held()) == len(choices), *choices)
-    assert len(node.holder.conflict_watch.sockets) == 1
-    node.reconcile(*choices, now=time.monotonic())
-    count = node.holder.reconciled
+    assert len(node.sockets.urgent) == 1
+    node.actions.clear()
     intrude(segments, node, V4)
 
-    select.select(node.holder.conflict_watch.sockets.values(), [], [], 60)
-    assert node.holder.listen(time.monotonic())
+    select.select(node.sockets.urgent, [], [], 60)
     node.take(*choices, now=time.monotonic())
 
-    assert node.holder.reconciled == count + 1
+    assert [V4] == [str(action.address) for action in node.actions if isinstance(action, Probe)]
     node.reconcile(now=time.monotonic())
-    assert not node.holder.conflict_watch.sockets
+    assert not node.sockets.urgent
 
 
 def test_unrelated_arp_does_not_reach_the_process(segments: Segments, node: Node) -> None:
@@ -282,16 +267,15 @@ def test_unrelated_arp_does_not_reach_the_process(segments: Segments, node: Node
     choices = [local(address, probes=True) for address in ("172.30.0.199", V4)]
     node.until(node.held, choices[0])
     node.until(lambda: len(node.held()) == 2, *choices)
-    (sockets,) = node.holder.conflict_watch.sockets.values()
     senders = [ip_address(f"172.30.0.{number}") for number in (198, 201, 199, 200)]
 
     other = segments.add("other", 0, 2)
     assert ping(node.namespace, "fd30::2", 30) is not None
-    within(other, lambda: announce_addresses(socket.if_nametoindex("eth0"), senders))
+    within(other, lambda: announce_addresses("eth0", senders))
 
     heard: set[object] = set()
-    while not heard >= {*senders[2:]} and select.select([sockets], [], [], 60)[0]:
-        heard.update(address for address, _ in sockets.responses())
+    while not heard >= {*senders[2:]} and select.select(node.sockets.urgent, [], [], 60)[0]:
+        heard.update(address for _, address, _ in node.sockets.receive())
     assert heard == {*senders[2:]}
     node.reconcile(now=time.monotonic())
 
@@ -301,9 +285,9 @@ def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> 
     ip(segments.add("other", 0, 2), f"address add {V4}/24 dev eth0")
     assert ping(node.namespace, "172.30.0.2", 30) is not None
     choice = local(V4, probes=True)
-    node.until(lambda: node.read_profile().conflicts, choice)
+    node.until(lambda: node.announcer.profile().conflicts, choice)
 
-    node.take(choice)
+    node.take(choice, now=time.monotonic())
 
     assert node.held()
 
@@ -339,10 +323,10 @@ def test_the_states_of_a_link(node: Node) -> None:
 
 
 def test_a_short_loss_of_the_carrier_changes_nothing(segments: Segments, node: Node) -> None:
-    """A short loss of carrier does not change the report, or the addresses would move away and back."""
+    """A short loss of carrier does not change the links, or the addresses would move away and back."""
     before = node.read_profile()
     segments.cut("one")
-    assert before == node.read_profile(1) == node.read_profile(CARRIER_S)
+    assert before.links == node.read_profile(1).links == node.read_profile(CARRIER_S).links
 
     assert "down" == node.read_profile(1 + CARRIER_S).links[0].state
 
@@ -376,7 +360,7 @@ def test_an_address_that_moves_stays_until_it_has_arrived(
     The probe for it does not redirect a client away from the node that the client uses.
     """
     moved = local(address)._replace(here=False, node="other", device=None)
-    node.reconcile(local(address))
+    node.reconcile(local(address), now=time.monotonic() - 11 * OVERLAP_S)
     for turn in range(-10, 0):
         node.reconcile(moved, now=time.monotonic() + turn * OVERLAP_S)
     assert node.held()
@@ -495,7 +479,7 @@ def test_a_refusal_lasts_until_calico_is_safe(node: Node) -> None:
     assert node.read_profile().failures
 
     node.calico = calico("kubernetes-internal-ip")
-    node.reconcile(unchosen)
+    node.reconcile(unchosen, now=1001)
     assert ({}, {}) == (node.read_profile().failures, devices(node))
 
 
@@ -556,12 +540,12 @@ def test_real_addresses_are_no_leftovers(node: Node) -> None:
     assert not node.read_profile().failures
 
 
-def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
+def test_the_device_of_ipvs_has_no_own_addresses(host: str, node: Node) -> None:
     """The ports of a Service are filtered although kube-proxy has put its address on the node."""
     ip(host, "link add kube-ipvs0 type bridge")
     ip(host, f"address add {V4}/32 dev kube-ipvs0")
-    with within(host, Netlink) as netlink:
-        holder = AddressHolder(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO()))
-        within(host, lambda: holder.read_profile(0))
 
-    assert holder.assigned.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}
+    node.reconcile(local(V4)._replace(ports=frozenset()))
+
+    assert node.rules.services == {ip_address(V4): frozenset()}
+    assert node.rules.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

@@ -1,0 +1,209 @@
+"""
+Seeded random faults for the nodes of a `Segment`.
+
+This command runs seeds on all cores:
+
+    PYTHONPATH=tests/lib .venv/bin/python -m support.announcer_faults 1-1000
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
+from random import Random
+
+from support.failover import Segment
+from weaveipam.routing.services import messages
+
+ROUNDS = 3
+CALM_S = 45.0
+
+
+class Faults:
+    """
+    The faults for one node. Each lasts until its generator resumes, and yields a fitting duration.
+
+    `_HARMLESS` and `_LOCAL` say which addresses a fault may move.
+    """
+
+    def __init__(self, segment: Segment, name: str, rng: Random) -> None:
+        self._segment = segment
+        self._name = name
+        self._host = segment.hosts[name]
+        self._some = "".join(rng.sample(segment.names, rng.randrange(len(segment.names)) + 1))
+        self._short_s = rng.uniform(1.5, 2.4)
+        self._long_s = rng.choice([4, 10, 40, 150]) * rng.uniform(0.5, 1)
+
+    def gap(self) -> Iterator[float]:
+        return self._cut(self._some, self._short_s)
+
+    def isolation(self) -> Iterator[float]:
+        return self._cut(self._name, self._long_s)
+
+    def partition(self) -> Iterator[float]:
+        return self._cut(self._some, self._long_s)
+
+    def flapping_link(self) -> Iterator[float]:
+        return self._unplug(self._short_s)
+
+    def unplugged_link(self) -> Iterator[float]:
+        return self._unplug(self._long_s)
+
+    def dead_link(self) -> Iterator[float]:
+        return self._join(self._segment.dead_links, self._long_s)
+
+    def deafness(self) -> Iterator[float]:
+        return self._join(self._segment.deaf, self._long_s)
+
+    def stall(self) -> Iterator[float]:
+        return self._join(self._segment.stalled, min(self._long_s, 35))
+
+    def power(self) -> Iterator[float]:
+        self._segment.power_off(self._name)
+        return self._start_after(4 + self._long_s)
+
+    def pod_restart(self) -> Iterator[float]:
+        self._segment.stop(self._name)
+        return self._start_after(min(self._long_s, 35))
+
+    def daemon_restart(self) -> Iterator[float]:
+        self._segment.stop_daemon(self._name)
+        return self._start_after(min(self._long_s, 35))
+
+    def daemon_outage(self) -> Iterator[float]:
+        self._segment.stop_daemon(self._name)
+        return self._start_after(40 + self._long_s)
+
+    def routes_restart(self) -> Iterator[float]:
+        self._host.announcer = None
+        return self._start_after(min(self._long_s, 35))
+
+    def foreign_change(self) -> Iterator[float]:
+        self._host.flush()
+        yield self._short_s
+
+    def new_mac_address(self) -> Iterator[float]:
+        self._host.change_device(hardware=f"{self._host.device.hardware}+")
+        yield self._short_s
+
+    def new_mode(self) -> Iterator[float]:
+        self._segment.mode = "local" if self._segment.mode == "layer2" else "layer2"
+        yield self._short_s
+
+    def slowness(self) -> Iterator[float]:
+        usual = self._host.delays
+        self._host.delays = usual | {messages.SetRules: 20, messages.SendReport: self._short_s}
+        yield self._long_s
+        self._host.delays = usual
+
+    def scaling(self) -> Iterator[float]:
+        self._segment.endpoints = dict.fromkeys(self._segment.names, self._some)
+        yield self._short_s
+
+    def drain(self) -> Iterator[float]:
+        self._segment.drain(self._name, self._some[0])
+        yield 10
+        self._segment.cordoned.discard(self._name)
+
+    def _cut(self, names: str, seconds: float) -> Iterator[float]:
+        self._segment.cluster.cut = {*names}
+        yield seconds
+        self._segment.cluster.cut = set()
+
+    def _unplug(self, seconds: float) -> Iterator[float]:
+        self._host.change_device(has_carrier=False)
+        yield seconds
+        self._host.change_device(has_carrier=True)
+
+    def _join(self, group: set[str], seconds: float) -> Iterator[float]:
+        group.add(self._name)
+        yield seconds
+        group.discard(self._name)
+
+    def _start_after(self, seconds: float) -> Iterator[float]:
+        yield seconds
+        self._segment.start(self._name)
+
+
+_STOPS = (Faults.power, Faults.daemon_outage, Faults.pod_restart, Faults.daemon_restart)
+_HARMLESS = (
+    *(Faults.gap, Faults.flapping_link, Faults.stall, Faults.slowness, Faults.scaling, Faults.new_mode),
+    *(Faults.pod_restart, Faults.daemon_restart, Faults.routes_restart),
+    *(Faults.foreign_change, Faults.new_mac_address),
+)
+"""The faults that must move no address."""
+_LOCAL = (
+    Faults.isolation,
+    Faults.unplugged_link,
+    Faults.dead_link,
+    Faults.deafness,
+    Faults.drain,
+    *_STOPS[:2],
+)
+"""The faults that may move the addresses of their own node."""
+_ALL = (*_HARMLESS, *_LOCAL, Faults.partition, Faults.partition)
+
+
+def run_seed(seed: int) -> str:
+    """Runs some rounds of faults, and returns the first violation with its history, or an empty string."""
+    rng = Random(seed)
+    segment = Segment(
+        "abcdefg"[: rng.choice([2, 3, 3, 3, 4, 4, 5, 7])], seed, mode=rng.choice(["layer2", "local"])
+    )
+    for host in segment.hosts.values():
+        slow = messages.ReadHost, messages.Hold, messages.SendReport, messages.SetRules
+        host.delays = {kind: rng.choice([0, 0.002, 0.03]) for kind in slow}
+    history = [f"seed {seed}, nodes {segment.names}, {segment.mode}"]
+    try:
+        for _ in range(ROUNDS):
+            segment.changes.clear()
+            (_overlap_faults if rng.random() < 0.3 else _check_fault)(segment, rng, history)
+            segment.assert_calm()
+            assert not segment.findings(), f"there are findings: {segment.findings()}"
+    except AssertionError as error:
+        changes = (f"{at:.2f} {name} {verb} {address}" for at, name, verb, address in segment.changes)
+        return "\n  ".join([*history, *changes, f"{segment.cluster.now:.2f} {error}"])
+    return ""
+
+
+def _check_fault(segment: Segment, rng: Random, history: list[str]) -> None:
+    """Asserts that one fault moves no address without a cause, and that the last holder drops none."""
+    kind, name = rng.choice(_ALL), rng.choice(segment.names)
+    own = {*segment.hosts[name].places}
+    movable = own if kind in _LOCAL else () if kind in _HARMLESS else segment.addresses.values()
+    for seconds in kind(Faults(segment, name, rng)):
+        history.append(f"{segment.cluster.now:.2f} {kind.__name__} of {name} for {seconds:.1f} s")
+        segment.run(min(4, seconds))
+        assert kind is not Faults.power or all(map(segment.holders, segment.names)), "the failover is late"
+        segment.run(seconds - min(4, seconds))
+    segment.run(CALM_S)
+    holders = dict.fromkeys(segment.addresses.values(), 1)
+    for _, _, verb, address in segment.changes:
+        holders[address] += 1 if verb == "takes" else -1
+        assert address in movable, f"{address} has moved without a cause"
+        is_lost = kind in {Faults.daemon_outage, Faults.unplugged_link}
+        assert is_lost or holders[address] > (kind is Faults.power), f"the last holder has dropped {address}"
+
+
+def _overlap_faults(segment: Segment, rng: Random, history: list[str]) -> None:
+    """Starts a few faults one after the other, and ends them in any order."""
+    running, stopped = [], set()
+    for kind in rng.sample(_ALL, rng.choice([2, 3])):
+        if (name := rng.choice(segment.names)) in stopped and kind in _STOPS:
+            continue
+        stopped.add(name)
+        history.append(f"{segment.cluster.now:.2f} {kind.__name__} of {name} begins")
+        running.append((kind.__name__, fault := kind(Faults(segment, name, rng))))
+        segment.run(next(fault) * rng.random())
+    for description, fault in rng.sample(running, len(running)):
+        history.append(f"{segment.cluster.now:.2f} {description} ends")
+        next(fault, None)
+        segment.run(rng.uniform(0, 5))
+    segment.run(CALM_S)
+
+
+if __name__ == "__main__":
+    first, last = map(int, sys.argv[1].split("-"))
+    with ProcessPoolExecutor() as pool:
+        sys.exit("\n".join(filter(None, pool.map(run_seed, range(first, last + 1)))) or None)

@@ -1,0 +1,153 @@
+"""A simulated kernel and firewall, and the driver that runs the real announcer on them in virtual time."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Mapping
+from ipaddress import ip_address, ip_interface
+from typing import Any, Protocol
+
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.routing.model import Address, DeviceAddress, DeviceState
+from weaveipam.routing.services import messages
+from weaveipam.routing.services.announcer import Announcer
+from weaveipam.routing.services.choice import Response
+from weaveipam.routing.services.messages import (
+    NOWHERE,
+    Announce,
+    Channel,
+    HostFacts,
+    Places,
+    Probe,
+    SendReport,
+    is_on_interface,
+)
+
+DEVICE, INDEX = "eth0", 2
+GATEWAY = ip_address("10.0.0.254")
+
+
+class Network(Protocol):
+    """What a host needs from its segment and its daemon."""
+
+    changes: list[tuple[float, str, str, Address]]
+    flushed: set[str]
+
+    def send(self, name: str, packet: Probe | Announce) -> None: ...
+
+    def report(self, name: str, request: SendReport) -> Response | None:
+        """Returns the response of the host's daemon, or None if that is down."""
+
+
+class VirtualHost:
+    """A host with one interface."""
+
+    def __init__(self, network: Network, name: str, number: int, *, has_gateway: bool) -> None:
+        self._network = network
+        self.name = name
+        self.interface = ip_interface(f"10.0.0.{number}/24")
+        self.address = self.interface.ip
+        self.device = DeviceState(DEVICE, INDEX, hardware=name)
+        self._routes = messages.LinkRoutes([(INDEX, GATEWAY if has_gateway else None)])
+        self.places: dict[Address, Places] = {}
+        self._expires_at = -math.inf
+        self._rules = messages.SetRules()
+        self.delays: dict[type, float] = {}
+        """The seconds that each kind of action takes."""
+        self.announcer: Announcer | None = None
+        """None while `weaveipam routes` is down."""
+        self.counts: Counter[type] = Counter()
+        """The number of actions of each kind."""
+        self._listening = messages.Listen({})
+        self._jobs: list[tuple[float, messages.Action]] = []
+
+    @property
+    def wake_at(self) -> float:
+        """When `run` is due."""
+        return min([self.announcer.wake_at, *(at for at, _ in self._jobs)]) if self.announcer else math.inf
+
+    def start(self) -> None:
+        """Starts `weaveipam routes`."""
+        self.announcer = Announcer(RoutesConfig())
+        self._listening = messages.Listen({})
+        self._jobs = []
+
+    def change_device(self, **attributes: Any) -> None:
+        """Changes the interface, which the kernel reports."""
+        self.device = self.device._replace(**attributes)
+        if self.announcer:
+            self.announcer.note_change()
+
+    def flush(self) -> None:
+        """Deletes the Service addresses, as another program can. The kernel reports no change of nftables."""
+        if any(map(is_on_interface, self.places.values())):
+            self.change_device()
+        self.places = {}
+
+    def receive(self, kind: Any, address: Address, hardware: str, now: float) -> None:
+        """Passes a packet to the announcer, if its sockets would."""
+        channel = Channel(kind, DEVICE, address.version)
+        senders = self._listening.channels.get(channel, ())
+        if self.announcer and (senders is None or int(address) in senders):
+            self.announcer.hear(channel, address, hardware, now)
+
+    def expire(self, now: float) -> None:
+        """Drops the addresses if their lease is over."""
+        if now >= self._expires_at:
+            self._set_places(dict.fromkeys(self.places, NOWHERE), now)
+
+    def run(self, now: float) -> None:
+        """Performs everything that is due."""
+        for _ in range(1000):
+            if self.announcer is None or now < self.wake_at:
+                return
+            due = [action for at, action in self._jobs if at <= now]
+            self._jobs = [job for job in self._jobs if job[0] > now]
+            for action in due:
+                self._finish(self.announcer, action, now)
+            for action in self.announcer.step(now):
+                self.counts[type(action)] += 1
+                if isinstance(action, messages.Listen):
+                    self._listening = action
+                elif isinstance(action, Probe | Announce):
+                    self._network.send(self.name, action)
+                else:
+                    self._jobs.append((now + self.delays.get(type(action), 0), action))
+        raise AssertionError(f"the announcer of {self.name} never rests")
+
+    def _finish(self, announcer: Announcer, action: messages.Action, now: float) -> None:
+        match action:
+            case messages.ReadHost(reads_routes):
+                own = {DeviceAddress(self.interface, INDEX): True}
+                routes = self._routes if reads_routes else None
+                lease_s = max(0, self._expires_at - now)
+                announcer.note_facts(HostFacts([self.device], own, routes, dict(self.places), lease_s), now)
+            case messages.Hold():
+                if action.renews or not self.places:
+                    self._expires_at = now + action.lease_s
+                self._set_places(action.places, now, is_repair=action.is_repair)
+                announcer.note_held(action, messages.Held(action.places), now)
+            case messages.SendReport() if response := self._network.report(self.name, action):
+                announcer.note_response(response, now)
+            case messages.SendReport():
+                announcer.note_report_error(0.5, now)
+            case messages.SetRules():
+                self._jobs = [
+                    job
+                    for job in self._jobs
+                    if not (isinstance(job[1], messages.SetRules) and job[1].serial < action.serial)
+                ]
+                self._rules = action
+                announcer.note_rules(action.serial, now)
+            case messages.ReadProxyRules():
+                announcer.note_unproxied((4,) * (self.name in self._network.flushed), now)
+
+    def _set_places(self, changes: Mapping[Address, Places], now: float, *, is_repair: bool = False) -> None:
+        for address, places in sorted(changes.items()):
+            is_filtered = address in (self._rules.services or ())
+            assert is_filtered or not is_on_interface(places), f"{address} exposes the ports of {self.name}"
+            if bool(places) != bool(self.places.pop(address, None)) and not (places and is_repair):
+                self._network.changes.append((now, self.name, "takes" if places else "drops", address))
+            if places:
+                self.places[address] = places

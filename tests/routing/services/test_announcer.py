@@ -1,0 +1,98 @@
+"""The announcer in virtual time, with the real election and gossip."""
+
+from __future__ import annotations
+
+import pytest
+
+from support.announcer_faults import run_seed
+from support.failover import Segment
+from support.mutation import Mutation
+from weaveipam.routing.services.gratuitous_arp import GratuitousArp
+from weaveipam.routing.services.holdings import LIFETIME_S, Holdings
+from weaveipam.routing.services.messages import Hold, Probe, ReadHost, SendReport, SetRules
+from weaveipam.routing.services.node_probe import NodeProbes
+from weaveipam.routing.services.planner import Planner
+
+pytestmark = [pytest.mark.slow, pytest.mark.computes]
+
+DEFECTS = {
+    "stale MAC address in probes": Mutation(
+        NodeProbes._run_round, "sender = ...", "sender = vars(watch).setdefault('sender', ...)"
+    ),
+    "new MAC address not announced": Mutation(GratuitousArp.repeat_on, "it.device in devices", "False"),
+    "foreign change not repaired": Mutation(Planner.repairs, "present | wanted", "present"),
+    "addresses not inherited": Mutation(Holdings.inherit, "min(facts.lease_s, LIFETIME_S)", "0"),
+    "address before its port filter": Mutation(Planner.plan, "address in blocked", "False"),
+}
+
+
+@pytest.mark.parametrize("seed", range(1, 61))
+def test_random_faults(seed: int) -> None:
+    """An address moves only for a cause, and ends with exactly one holder, which its clients know."""
+    assert not (violation := run_seed(seed)), violation
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("first", range(61, 1001, 20))
+def test_more_random_faults(first: int) -> None:
+    """The same holds for a thousand seeds."""
+    assert [] == [*filter(None, map(run_seed, range(first, first + 20)))]
+
+
+@pytest.mark.parametrize("defect", DEFECTS.values(), ids=DEFECTS)
+def test_random_faults_find_a_planted_defect(defect: Mutation) -> None:
+    """The seeds of `test_random_faults` find each defect."""
+    with defect.applied():
+        assert any(map(run_seed, range(1, 61)))
+
+
+@pytest.mark.parametrize("slow", [SendReport, SetRules, ReadHost, Hold])
+def test_a_slow_request_delays_no_probe(slow: type) -> None:
+    """A node probes the others at the usual rate while its daemon, firewall or kernel does not respond."""
+    segment = Segment("abc", mode="local")
+    host = segment.hosts["a"]
+    host.delays[slow] = 100
+    segment.add_service("new", "a")
+    segment.run(10)
+    host.counts.clear()
+
+    segment.run(20)
+
+    assert host.counts[Probe] >= 2 * 20
+
+
+def test_a_slow_firewall_delays_only_new_addresses() -> None:
+    """Addresses are renewed while a new one waits for its port filter."""
+    segment = Segment("abc", mode="local")
+    segment.hosts["a"].delays[SetRules] = 2 * LIFETIME_S
+    segment.add_service("new", "a")
+
+    segment.run(2 * LIFETIME_S - 1)
+    assert [] == segment.changes
+    segment.run(2)
+    assert "a" == segment.holders("new")
+
+
+def test_constant_foreign_changes_move_nothing() -> None:
+    """An address stays and is renewed, although another program deletes it during each read and repair."""
+    segment = Segment("abc", mode="local")
+    segment.hosts["a"].delays = {ReadHost: 0.15, Hold: 0.15}
+
+    for _ in range(15 * LIFETIME_S):
+        segment.hosts["a"].flush()
+        segment.hosts["a"].change_device()
+        segment.run(0.1)
+    segment.run(1)
+
+    assert [] == segment.changes
+    segment.assert_calm()
+
+
+def test_addresses_expire_without_the_daemon() -> None:
+    """Only a response of the daemon renews the lease, so another node can take over."""
+    segment = Segment("abc")
+    segment.stop_daemon("a")
+
+    segment.run(LIFETIME_S + 5)
+
+    assert ["drops", "takes"] == [change[2] for change in segment.changes]

@@ -1,0 +1,298 @@
+"""
+The state machine that announces this node's Service addresses.
+
+It reports the node's *profile* to the daemon, which elects a node for each address and responds with its
+choices. Addresses are renewed only just after such a response. Without its daemon, a node does not learn of
+changes, so its addresses must expire and let other nodes take over.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.node_profile import NodeProfile
+from weaveipam.core.protocol.reports import Report
+from weaveipam.routing.model import Address
+from weaveipam.routing.services.choice import Choice, Response
+from weaveipam.routing.services.gratuitous_arp import GratuitousArp
+from weaveipam.routing.services.holdings import Holdings
+from weaveipam.routing.services.interfaces import Interfaces
+from weaveipam.routing.services.messages import (
+    NOWHERE,
+    Action,
+    Channel,
+    Export,
+    Held,
+    Hold,
+    HostFacts,
+    Listen,
+    Place,
+    ReadHost,
+    ReadProxyRules,
+    Warn,
+    is_on_interface,
+)
+from weaveipam.routing.services.node_probe import NodeProbes
+from weaveipam.routing.services.planner import Planner
+from weaveipam.routing.services.service_rules import ServiceRules
+from weaveipam.routing.services.session import Session
+
+WAIT_S = 10.0
+"""The maximum seconds between reports to the daemon. Each response renews the addresses."""
+IDLE_S = 30.0
+"""The maximum seconds between reports while there are no Service addresses."""
+_KERNEL_PAUSE_S = 2.0
+"""Seconds before the host is read again after a request has failed."""
+
+
+class Announcer:
+    """
+    Takes inputs with `hear` and the `note` methods. Call `step` at `wake_at`.
+
+    At most one report, and one `ReadHost` or `Hold`, is outstanding. Nodes are probed meanwhile.
+    """
+
+    def __init__(self, config: RoutesConfig) -> None:
+        self._config = config
+        self.host = Interfaces(config)
+        self.session = Session()
+        self._holdings = Holdings()
+        self._planner = Planner(config, self.host, self._holdings)
+        self._rules = ServiceRules(self.host, self._holdings)
+        self._nodes = NodeProbes(self.host)
+        self._arp = GratuitousArp()
+        self._kernel = _KernelSchedule()
+        self._actions: list[Action] = []
+        self._listening = Listen({})
+        self._unproxied: tuple[int, ...] = ()
+        self._reconcile_at = math.inf
+
+    @property
+    def wake_at(self) -> float:
+        """When `step` is due. Any input can change this."""
+        if self._actions:
+            return -math.inf
+        packets_at = math.inf if self._kernel.is_outdated else min(self._nodes.due_at, self._arp.due_at)
+        return packets_at if self._kernel.is_busy else min(packets_at, self._read_at, self._reconcile_at)
+
+    def note_change(self) -> None:
+        """Notes that the kernel has reported a change that this process has not made."""
+        self._kernel.is_outdated = self._kernel.is_notified = True
+
+    def note_facts(self, facts: HostFacts, now: float) -> None:
+        """Takes the result of `ReadHost`."""
+        self._kernel = _KernelSchedule(now, is_notified=self._kernel.is_notified, has_new_facts=True)
+        before = {(index, link.hardware) for index, link in self.host.links.items()}
+        has_changed = self.host.update(facts, now)
+        if self._holdings.inherited is None:
+            self._holdings.inherit(facts, now)
+            self._export()
+        repairs = self._planner.repairs(facts.places, now, covers_all=has_changed)
+        if repairs or (has_changed and self._holdings.places):
+            self._hold(Hold(repairs, self.host.links, self._holdings.expires_at - now, is_repair=True))
+        if has_changed:
+            self._planner.full_pass_at = now
+            self._nodes.set_targets(self.session.response.watched)
+            self._actions += self._rules.update_own()
+            # Routers cache the previous MAC address for hours.
+            links = self.host.links.items()
+            self._arp.repeat_on(
+                {link.name for index, link in links if (index, link.hardware) not in before}, now
+            )
+        if self.session.response.checks_proxy_rules:
+            self._actions.append(ReadProxyRules())
+        else:
+            self._unproxied = ()
+        self.session.expire()
+        self._reconcile_at = now
+
+    def note_held(self, request: Hold, result: Held, now: float) -> None:
+        """Takes the result of a `Hold`."""
+        self._kernel.is_busy = False
+        before = {address: self._holdings[address] for address in result.places}
+        self._holdings.record(result.places)
+        if not request.is_repair:
+            self._planner.note_errors(result.errors, now)
+            for address, places in before.items():
+                choice = self.session.choices.get(address)
+                self._actions += (_withdrawal(address, it, choice) for it in places - self._holdings[address])
+        self._announce(result.places, now)
+        self._reconsider(result.places)
+        if result.places:
+            self._export()
+
+    def note_kernel_error(self, now: float) -> None:
+        """Notes that a `ReadHost` or `Hold` has failed as a whole."""
+        self._kernel = _KernelSchedule(paused_until=now + _KERNEL_PAUSE_S)
+        self._planner.full_pass_at = now
+
+    def note_response(self, response: Response, now: float) -> None:
+        """Takes the result of `SendReport`."""
+        if response.members != self.session.response.members:  # another node may have announced them
+            self._arp.repeat(self._arp.places, now)
+        if response.calico != self.session.response.calico:
+            self._planner.full_pass_at = now
+        self._planner.pending |= self.session.receive(response)
+        self._nodes.set_targets(response.watched)
+        self._reconcile_at = now
+
+    def note_report_error(self, pause_s: float, now: float) -> None:
+        """Notes that `SendReport` has failed, and when to try again."""
+        self.session.receive(None)
+        self._reconcile_at = now + pause_s
+
+    def note_version(self, version: str | None, now: float) -> None:
+        """Takes the version of the daemon's election results from the long poll, or None if that fails."""
+        self.session.note_version(version)
+        if version is None or self.session.is_outdated:  # a restarted daemon needs a report immediately
+            self._reconcile_at = now
+
+    def note_rules(self, serial: int, _now: float) -> None:
+        """Notes that the firewall has applied `SetRules`, or has tried to."""
+        self._reconsider(self._rules.unblock(serial))
+
+    def note_unproxied(self, versions: tuple[int, ...], now: float) -> None:
+        """Takes the result of `ReadProxyRules`."""
+        self._unproxied = versions
+        self._reconcile_at = now
+
+    def hear(self, channel: Channel, address: Address, hardware: str, now: float) -> None:
+        """Takes a packet in which the host with the MAC address `hardware` claims an address."""
+        if channel.kind != "addresses":
+            self._nodes.hear(channel, address)
+        elif hardware not in self.host.hardware and self._planner.watch.hear(
+            channel.device, address, hardware, now
+        ):
+            self._reconcile_at = now
+
+    def step(self, now: float) -> list[Action]:
+        """Returns the actions that are due, in the order in which to start them."""
+        kernel = self._kernel
+        if not kernel.is_outdated:
+            self._send_packets(now)
+        if not kernel.is_busy and now >= self._read_at and not kernel.has_new_facts:
+            self._actions.append(ReadHost(reads_routes=kernel.is_notified or now >= self.host.routes_due_at))
+            self._kernel = _KernelSchedule(is_busy=True, is_outdated=kernel.is_notified)
+        elif not kernel.is_busy and (now >= self._reconcile_at or kernel.has_new_facts):
+            kernel.has_new_facts = False
+            self._reconcile_at = self._reconcile(now)
+        if (
+            listening := Listen(dict.fromkeys(self._nodes.channels) | self._planner.watch.channels)
+        ) != self._listening:
+            self._listening = listening
+            self._actions.insert(0, listening)
+        actions, self._actions = self._actions, []
+        return actions
+
+    def profile(self) -> NodeProfile:
+        """Returns what the daemon needs to know about this node."""
+        results = self._nodes.results
+        return NodeProfile(
+            tuple(self.host.links.values()),
+            self.host.gateways,
+            dict(self._planner.claims.conflicts),
+            {address: why for address, (_, why) in self._planner.failures.items()},
+            self._config.ignore_exclude_label,
+            self._config.remote_needs_endpoints,
+            is_holding=bool(self._holdings.texts),
+            held=frozenset(self._holdings.texts),
+            probe_results=results._replace(isolated=results.isolated + self.host.unplugged),
+            unproxied=self._unproxied,
+            bond_ports=self.host.bond_ports,
+        )
+
+    @property
+    def _read_at(self) -> float:
+        if self._kernel.is_notified:
+            return self._kernel.paused_until
+        periodic_at = self._kernel.read_at + (WAIT_S if self.session.choices else IDLE_S)
+        expires_at = self._holdings.expires_at if self._holdings.places else math.inf
+        return max(self._kernel.paused_until, min(periodic_at, expires_at, self.host.due_at))
+
+    def _send_packets(self, now: float) -> None:
+        if now >= self._nodes.due_at:
+            before = self._nodes.results
+            self._actions += self._nodes.step(now)
+            if before != self._nodes.results:
+                self._reconcile_at = now
+        for announcement in self._arp.take_due(now):
+            if self._config.gratuitous and self.host.can_send(announcement.device):
+                self._actions.append(announcement)
+
+    def _reconcile(self, now: float) -> float:
+        """Sends a report, or else applies the daemon's choices. Returns when to do that again."""
+        session, holdings, profile = self.session, self._holdings, self.profile()
+        if session.is_waiting or now < self._kernel.paused_until:
+            return math.inf
+        if not session.use_response(profile, now):
+            self._actions.append(session.report(profile, holdings.texts.values(), now))
+            return math.inf
+        due_at = self._apply_choices(now) if session.response.known else math.inf
+        return now if session.is_outdated or profile != self.profile() else due_at
+
+    def _apply_choices(self, now: float) -> float:
+        choices, holdings = self.session.choices, self._holdings
+        scope = self._planner.take_scope(choices, now)
+        self._actions += self._rules.update(scope, choices, now)
+        plan = self._planner.plan(scope, self.session, self._rules.blocked, now)
+        self._actions += [*plan.probes, Warn(plan.warnings)]
+        self._announce((address for address in scope if address not in plan.changes), now)
+        self._arp.repeat(plan.reannounce, now)
+        if (renews := holdings.renew(now)) or plan.changes:
+            proxied = [
+                it
+                for it in plan.changes
+                if it in choices and it in holdings.texts and is_on_interface(holdings[it])
+            ]
+            self._hold(
+                Hold(plan.changes, self.host.links, holdings.expires_at - now, renews, proxied=proxied)
+            )
+        return plan.due_at
+
+    def _hold(self, request: Hold) -> None:
+        self._kernel.is_busy = True
+        self._actions.append(request)
+
+    def _reconsider(self, addresses: Collection[Address]) -> None:
+        if addresses:
+            self._planner.pending.update(addresses)
+            self._reconcile_at = -math.inf
+
+    def _announce(self, addresses: Iterable[Address], now: float) -> None:
+        """Tells the neighbours about those of the addresses that stay here, and have a new place."""
+        for address in addresses:
+            choice = self._planner.staying.get(address)
+            if self._arp.update(address, self._holdings[address] if choice else NOWHERE, now) and choice:
+                for _, device, length in sorted(self._holdings[address]):
+                    fields = {"address": f"{address}/{length}", "device": device, "services": choice.services}
+                    self._actions.append(Report.info("address-announced", **fields))
+
+    def _export(self) -> None:
+        if self._config.export_table is not None:
+            self._actions.append(Export(frozenset(self._holdings.remote.values())))
+
+
+@dataclass(slots=True)
+class _KernelSchedule:
+    """How far the announcer's knowledge of the kernel can be trusted."""
+
+    read_at: float = -math.inf
+    paused_until: float = -math.inf
+    is_busy: bool = False
+    """Whether a `ReadHost` or `Hold` is outstanding."""
+    is_notified: bool = False
+    """Whether the kernel has reported a change since the last read began."""
+    is_outdated: bool = False
+    """Whether probes must wait for a read, because they could carry an address that the host has lost."""
+    has_new_facts: bool = False
+    """Whether to reconcile before the next read, so that constant changes cannot prevent renewals."""
+
+
+def _withdrawal(address: Address, place: Place, choice: Choice | None) -> Report:
+    why = "no Service has it" if choice is None else choice.why
+    if choice is not None and (choice.node or choice.here):
+        why = f"it moves to {'another interface, prefix or mode' if choice.here else choice.node}"
+    return Report.info("address-withdrawn", address=f"{address}/{place.length}", why=why)

@@ -1,0 +1,1 @@
+"""Performs the I/O of the announcer. Start with `loop`."""

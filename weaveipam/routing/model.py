@@ -57,6 +57,8 @@ class DeviceState(NamedTuple):
     alias: str = ""
     settings: Mapping[str, bytes] = {}
     """Some attributes that are specific to the `kind`."""
+    parent: int = 0
+    """For a macvlan in bridge mode, the index of its parent, if that is on this host."""
 
     @property
     def can_reach_other_hosts(self) -> bool:

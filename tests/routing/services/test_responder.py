@@ -28,7 +28,7 @@ from weaveipam.routing.services.driver.responder import read_responding
 from weaveipam.routing.services.driver.sockets import LinkSocket, announce_addresses
 from weaveipam.routing.services.holdings import LIFETIME_S
 from weaveipam.routing.services.interfaces import ROUTES_S
-from weaveipam.routing.services.messages import Channel, Probe
+from weaveipam.routing.services.messages import Announce, Channel, Probe
 
 pytestmark = [
     pytest.mark.root,
@@ -263,11 +263,40 @@ def test_foreign_changes_are_repaired(node: Node, client: str, change: str) -> N
         assert ping(client, address, PATIENCE_S) is not None
 
 
-def test_a_saved_ruleset_loads(node: Node) -> None:
-    """Our tables do not break a firewall that an administrator has saved with `nft list ruleset`."""
+def test_a_saved_ruleset_loads_and_is_repaired(node: Node) -> None:
+    """A firewall from `nft list ruleset` loads, and our rules, which it cannot express, are replaced."""
     node.reconcile(layer2(V4))
+    saved = run(node.namespace, "nft", "list ruleset")
+    listing = "nft", "--debug=netlink", "list table netdev weaveipam"
+    assert "fwd to iif" in saved
 
-    assert not run(node.namespace, "nft", "flush ruleset\n" + run(node.namespace, "nft", "list ruleset"))
+    assert not run(node.namespace, "nft", f"flush ruleset\n{saved}")
+    assert "write reg 2" not in run(node.namespace, *listing)
+
+    assert node.read_profile().held
+    assert "write reg 2" in run(node.namespace, *listing)
+
+
+@both_families
+def test_a_macvlan_pod_is_answered(segments: Segments, node: Node, client: str, address: str) -> None:
+    """The host's macvlan responds to a pod on the same parent, and other clients hear only the parent."""
+    pod, shim = segments.add_pod().rpartition("/")[2], "02:00:00:00:00:07"
+    ip(node.namespace, f"link add shim link eth0 address {shim} up type macvlan mode bridge")
+    ip(node.namespace, "link add net1 link eth0 type macvlan mode bridge")
+    ip(node.namespace, f"link set net1 netns {pod} name eth0 up")
+    ip(
+        pod,
+        "address add 172.30.0.70/24 dev eth0" if address == V4 else "address add fd30::70/64 dev eth0 nodad",
+    )
+
+    def resolves() -> bool:
+        ping(pod, address, 0.1)
+        return shim in run(pod, "ip", "neighbour", "show", address)
+
+    node.until(resolves, layer2(address, probes=True))
+
+    assert {hardware_of(node.namespace)} == responders(client, address)
+    assert {"eth0"} == {action.device for action in node.actions if isinstance(action, Announce)}
 
 
 def test_the_rules_do_not_depend_on_the_addresses(node: Node) -> None:

@@ -20,7 +20,8 @@ _IFF_UP, _IFF_LOOPBACK, _IFF_POINTOPOINT, _IFF_NOARP, _IFF_SLAVE = 0x1, 0x8, 0x1
 _IFF_RUNNING, _IFF_LOWER_UP = 0x40, 0x10000
 """After a loss of carrier, the kernel clears `_IFF_RUNNING` up to a second later than `_IFF_LOWER_UP`."""
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
-_IFLA_INFO_KIND, _IFLA_INFO_DATA = 1, 2
+_IFLA_LINK, _IFLA_LINK_NETNSID = 5, 37
+_IFLA_INFO_KIND, _IFLA_INFO_DATA, _IFLA_MACVLAN_MODE, _MACVLAN_MODE_BRIDGE = 1, 2, 1, 4
 _SETTINGS = {"vxlan": {"id": 1, "local": 4, "learning": 7, "port": 15, "local6": 17}}
 """The attributes in `DeviceState.settings`, by the kind of device."""
 UP = {"flags": _IFF_UP, "change": _IFF_UP}
@@ -56,6 +57,7 @@ def decode_link(entry: bytes) -> DeviceState:
     kind = string(info.get(_IFLA_INFO_KIND))
     data = attributes(info.get(_IFLA_INFO_DATA, b""))
     uses_arp = hardware_type == ETHERNET and not flags & _IFF_NOARP
+    has_siblings = kind == "macvlan" and integer(data.get(_IFLA_MACVLAN_MODE)) == _MACVLAN_MODE_BRIDGE
     return DeviceState(
         string(values.get(_IFLA_IFNAME)),
         number,
@@ -68,6 +70,7 @@ def decode_link(entry: bytes) -> DeviceState:
         kind=kind,
         alias=string(values.get(_IFLA_IFALIAS)),
         settings={name: data.get(key, b"") for name, key in _SETTINGS.get(kind, {}).items()},
+        parent=integer(values.get(_IFLA_LINK)) if has_siblings and _IFLA_LINK_NETNSID not in values else 0,
     )
 
 

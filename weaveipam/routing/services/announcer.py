@@ -265,8 +265,9 @@ class Announcer:
         """Tells the neighbours about those of the addresses that stay here, and have a new place."""
         for address in addresses:
             choice = self._planner.staying.get(address)
-            if self._arp.update(address, self._holdings[address] if choice else NOWHERE, now) and choice:
-                for _, device, length in sorted(self._holdings[address]):
+            places = self.host.facing_segment(self._holdings[address]) if choice else NOWHERE
+            if self._arp.update(address, places, now) and choice:
+                for _, device, length in sorted(places):
                     fields = {"address": f"{address}/{length}", "device": device, "services": choice.services}
                     self._actions.append(Report.info("address-announced", **fields))
 

@@ -17,7 +17,7 @@ from weaveipam.routing.model import (
     Interface,
     Prefix,
 )
-from weaveipam.routing.services.messages import SKIPPED_DEVICE, HostFacts
+from weaveipam.routing.services.messages import SKIPPED_DEVICE, HostFacts, Places
 
 CARRIER_S = 3.0
 """Seconds without a carrier before a link counts as down. TCP connections survive a shorter outage."""
@@ -43,6 +43,8 @@ class Interfaces:
         """The index of every device, by name."""
         self.links: dict[int, Link] = {}
         """The links by index, excluding our own devices, pod interfaces, and bridge and bond ports."""
+        self.macvlans: dict[str, str] = {}
+        """The parent of each macvlan link through which this host talks to macvlan pods."""
         self.hardware: set[str] = set()
         """The MAC addresses of all devices, because a bond can send with those of its ports."""
         self.bond_ports: tuple[str, ...] = ()
@@ -83,6 +85,11 @@ class Interfaces:
         link = self.link(name)
         return bool(link and link.hardware and link.state != "down")
 
+    def facing_segment(self, places: Places) -> Places:
+        """Returns the places to probe and announce in. On a macvlan, that would contradict its parent."""
+        devices = {place.device for place in places}
+        return frozenset(place for place in places if self.macvlans.get(place.device) not in devices)
+
     def update(self, facts: HostFacts, now: float) -> bool:
         """Takes the facts, and returns whether they can change where Service addresses belong."""
         before = self.links, self.has_ipvs, self.facts.own, self.facts.filtering
@@ -99,6 +106,11 @@ class Interfaces:
             own.interface.ip for own in facts.own if own.device != self.indices.get(IPVS_DEVICE)
         )
         self._update_links(now)
+        self.macvlans = {
+            it.name: self.links[it.parent].name
+            for it in facts.devices
+            if it.parent in self.links and self.can_send(it.name) and self.links[it.number].state != "unused"
+        }
         ports = {device.hardware for device in facts.devices if device.hardware and device.port_of == "bond"}
         self.bond_ports = tuple(sorted(ports.difference(link.hardware for link in self.links.values())))
         return before != (self.links, self.has_ipvs, facts.own, facts.filtering)

@@ -57,6 +57,8 @@ class Layer2Placement:
             filtering = self._host.facts.filtering if isinstance(address, IPv4Address) else ()
             others = (it for it in choice.other_devices if self._host.can_send(it) and it not in filtering)
             names = {link.name, *others}
+            # A local macvlan pod's request arrives only at the host's own macvlan.
+            names |= {name for name, parent in self._host.macvlans.items() if parent in names}
             yield address, frozenset(Place("layer2", name, address.max_prefixlen) for name in names)
 
     def can_stay(self, _address: Address, place: Place) -> bool:

@@ -204,7 +204,9 @@ class Planner:
             if choice.mode == "remote" or not places:
                 continue
             claimed[address] = choice._replace(rechecks=True) if address in self.watch.suspects else choice
-            names = sorted(place.device for place in places if self._host.can_send(place.device))
+            names = sorted(
+                filter(self._host.can_send, (it.device for it in self._host.facing_segment(places)))
+            )
             # The settings exist because proxy ARP can make a free address look used, so they do not apply to
             # an address that is leaving.
             may_probe = choice.device is None or (self._config.probe and not choice.skips_dad)

@@ -29,7 +29,14 @@ from weaveipam.routing.kernel.nft_expressions import (
     is_in,
 )
 from weaveipam.routing.kernel.own_table import HAS_LEASE, Definition, NftChain
-from weaveipam.routing.kernel.rules import DESTINATION, ETHER_PROTOCOL, IP_PROTOCOL, SOURCE, Field, word
+from weaveipam.routing.kernel.rules import (
+    DESTINATION,
+    ETHER_PROTOCOL,
+    IN_INDEX,
+    IP_PROTOCOL,
+    SOURCE,
+    Field,
+)
 from weaveipam.routing.model import Address
 
 TABLE = "weaveipam"
@@ -95,7 +102,8 @@ def _listener_chains(listener: Listener) -> Iterator[NftChain]:
         # A device also sees the frames of its VLANs. The ID 0 only carries a priority.
         *(equals(_ETHER_TYPE, kind) + differs(_VLAN_ID, bytes(2)) + _ACCEPT for kind in _VLAN_TYPES),
         *response,
-        assign(_SENDER, hardware) + nft.send_on(word(listener.device)),
+        # A saved ruleset that named the device here would not load before the device exists.
+        assign(_SENDER, hardware) + nft.send_on(IN_INDEX),
     ]
     yield NftChain(f"respond-{name}", rules)
     jump = is_request + HAS_LEASE + nft.verdict("jump", chain=f"respond-{name}")

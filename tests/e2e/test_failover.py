@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import select
+import signal
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -14,11 +16,13 @@ from typing import Any
 import pytest
 from pyroute2.netlink.rtnl import RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
 from simulations.testbeds.hosts.callers import OPEN
 from simulations.testbeds.hosts.namespaces import why_unavailable
 from simulations.testbeds.hosts.place import within
 from support.api_servers import empty_api_server
+from support.holding import rejecting
 from weaveipam.kube.service_status import SERVICES, Announced, Mode
 from weaveipam.routing.kernel.iptables import of_host
 
@@ -250,3 +254,35 @@ def test_probes_end_with_their_source_address(cluster: AnnouncingCluster) -> Non
     cluster.ip(THIRD, "-4", "address", "flush", "dev", "eth0")
 
     cluster.wait(lambda: not has_probe_sockets(), "the probes have ended")
+
+
+@pytest.mark.parametrize(("cluster", "mode"), [("lan", "layer2")], indirect=True)
+@pytest.mark.slow
+def test_a_kernel_without_nftables_for_layer2(cluster: AnnouncingCluster) -> None:
+    """Such a node responds while its processes are stopped, and hands its addresses over when they exit."""
+    daemon, routes = cluster.daemons[SECOND], cluster.routes[SECOND]
+    routes.close()
+    with rejecting(str(daemon.plan.place.namespace), "netdev", "inet"):
+        routes.start()
+        command = "--socket", cluster.daemons[THIRD].socket, "announcements"
+        cluster.wait(lambda: f"addresses on {SECOND}" in forks.run(*command).stdout, "the fallback is shown")
+    cluster.move_endpoints("web", [SECOND])
+    with cluster.cordoned(FIRST):
+        cluster.wait(lambda: not any(map(cluster.holders, ADDRESSES)), "no kernel responds")
+    with cluster.stopped(SECOND):
+        cluster.ip("client", "neighbour", "flush", "all")
+        cluster.wait(lambda: {SECOND} == {*map(cluster.reach, ADDRESSES)}, "the child process responds")
+    cluster.wait(
+        lambda: all(it["chosen"] == SECOND for name in NAMES for it in entries(cluster, name)), "calm"
+    )
+
+    cluster.move_endpoints("web", [THIRD])
+    with cluster.callers(ADDRESSES) as callers:
+        cluster.wait(lambda: callers.has_served(SECOND), "connections are open")
+        assert routes.pid is not None
+        os.kill(routes.pid, signal.SIGTERM)
+        daemon.terminate()
+        routes.close()
+        cluster.wait(lambda: callers.has_served(THIRD), "the next node serves")
+
+    assert [] == callers.failures

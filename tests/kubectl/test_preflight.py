@@ -89,10 +89,10 @@ def user(any_kubeconfig: Path, tmp_path: Path) -> Iterator[Operator]:
     operator.run("kubectl -n kube-system delete node,ds,deploy,pod,cm,svc --all --force --wait=false")
 
 
-def node(system: str = "Debian", kernel: str = "6.1.0-18", *, ready: bool = False, **metadata: Any) -> Object:
+def node(system: str = "Debian", *, ready: bool = False, **metadata: Any) -> Object:
     """The Node `a`."""
     status = {
-        "nodeInfo": {"osImage": system, "kernelVersion": kernel},
+        "nodeInfo": {"osImage": system},
         "conditions": [{"type": "Ready", "status": str(ready)}],
         "addresses": [{"type": "InternalIP", "address": "192.0.2.1"}, {"type": "Hostname", "address": "a"}],
     }
@@ -214,11 +214,11 @@ CLUSTERS = {
     ),
     "openshift": (
         [
-            node(kernel="4.18.0-372.el8", labels={"node.openshift.io/os_id": "rhcos"}),
+            node(labels={"node.openshift.io/os_id": "rhcos"}),
             daemon_set("ovnkube-node"),
         ],
         ("services", 0),
-        ["distribution=openshift", "layer2 mode needs 5.4"],
+        ["distribution=openshift"],
     ),
     "metallb": (
         [

@@ -28,5 +28,9 @@ def announcements(*, preview: bool) -> None:
             print(json.dumps(preview_take_over(json.load(sys.stdin))))
         return
     document = ask("GET", "/v1/announcements")
-    facts = {"note": document["why"]} if document["why"] else None
-    emit(document, Table(COLUMNS, document["addresses"]), facts=facts)
+    facts = {"note": document["why"]} if document["why"] else {}
+    if nodes := document.get("responding_in_process"):
+        facts["fallback"] = (
+            f"weaveipam routes, not the kernel, responds for layer2 addresses on {', '.join(nodes)}"
+        )
+    emit(document, Table(COLUMNS, document["addresses"]), facts=facts or None)

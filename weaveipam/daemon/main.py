@@ -17,7 +17,7 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -187,7 +187,7 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
             "addresses": keep_endpoint_current(advertised, transport, driver.ask, reporter),
             "inspector": inspector.run(ask, problems, reloader.acknowledged),
         }
-        await _run_until_stopped(driver_task, stop_signal, background)
+        await _run_until_stopped(driver_task, stop_signal, background, kubernetes.hand_over)
         _announce_stop(notifier, reporter)
         cni.stop_accepting()
         # Stop the driver before the sockets close, so that waiting clients get a response.
@@ -327,13 +327,18 @@ def _signal_event(*signals: signal.Signals) -> asyncio.Event:
 
 
 async def _run_until_stopped(
-    main_task: asyncio.Task[Any], stop_signal: asyncio.Event, background: Mapping[str, Work]
+    main_task: asyncio.Task[Any],
+    stop_signal: asyncio.Event,
+    background: Mapping[str, Work],
+    before_stop: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
     """Runs background tasks, given by name, until the main task ends or a stop signal arrives."""
     tasks = [start_task(work, name) for name, work in background.items()]
     stopping = asyncio.get_running_loop().create_task(stop_signal.wait(), name="signals")
     try:
         await asyncio.wait((main_task, stopping), return_when=asyncio.FIRST_COMPLETED)
+        if before_stop and not main_task.done():
+            await before_stop()
     finally:
         for task in (*tasks, stopping):
             task.cancel()

@@ -114,7 +114,7 @@ class RoutesLoop:
         self._rule_rounds = Rounds(self._rules_due.set)
         self._pods = PodRoutes(config.socket, log)
         self._inspector = HostInspector(
-            config, log, self._repair, lambda: [*findings(), *self._findings()], self._announcer.choices
+            config, log, self._repair, lambda: [*findings(), *self._findings()], self._announcer
         )
         self._ended = False
 
@@ -158,7 +158,8 @@ class RoutesLoop:
                 self._tunnel_addresses.start(host.sources())
                 threading.Thread(target=self._watch_other_rules, name="other-rules", daemon=True).start()
             self._owners.start()
-            self._announcer.start(ServiceHost(self._config, Netlink()))
+            service_host = ServiceHost(self._config, Netlink())
+            self._announcer.start(service_host)
             threading.Thread(target=self._maintain_rules, name="firewall", daemon=True).start()
             why = ""
             while not self._ended:
@@ -171,6 +172,7 @@ class RoutesLoop:
                         why = "the daemon has not responded yet" if view is None else self._why_unknown(view)
                         self._state.publish(State(ready=False, detail=self._owners.why_stale or why))
                 why = self._wait_for_round(netlink, events, host, len(view.nodes) if view else 0)
+        self._announcer.hand_over(service_host)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
             # problem, for example after Services have been disabled.
@@ -298,7 +300,11 @@ class RoutesLoop:
             self._rules_due.clear()
             with self._rule_rounds.track_round():
                 inputs, rules = self._firewall_inputs, self._announcer.rules
-                firewall.reconcile(inputs._replace(services=rules.services, moved=rules.moved, own=rules.own))
+                firewall.reconcile(
+                    inputs._replace(
+                        services=rules.services, moved=rules.moved, own=rules.own, unserved=rules.unserved
+                    )
+                )
             self._announcer.note_rules(rules)
             if inputs != self._applied_inputs:
                 self._applied_inputs = inputs

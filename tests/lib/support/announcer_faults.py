@@ -14,6 +14,7 @@ from concurrent.futures import ProcessPoolExecutor
 from random import Random
 
 from support.failover import Segment
+from weaveipam.core.protocol.node_profile import HANDOVER_S
 from weaveipam.routing.services import messages
 
 ROUNDS = 3
@@ -64,6 +65,9 @@ class Faults:
         return self._start_after(4 + self._long_s)
 
     def pod_restart(self) -> Iterator[float]:
+        if self._host.announcer and not self._host.support.responds:
+            self._host.announcer.note_exit(self._segment.cluster.now)
+            self._segment.run(HANDOVER_S)
         self._segment.stop(self._name)
         return self._start_after(min(self._long_s, 35))
 
@@ -76,7 +80,7 @@ class Faults:
         return self._start_after(40 + self._long_s)
 
     def routes_restart(self) -> Iterator[float]:
-        self._host.announcer = None
+        self._host.stop()
         return self._start_after(min(self._long_s, 35))
 
     def foreign_change(self) -> Iterator[float]:
@@ -154,7 +158,9 @@ def run_seed(seed: int) -> str:
     for host in segment.hosts.values():
         slow = messages.ReadHost, messages.Hold, messages.SendReport, messages.SetRules
         host.delays = {kind: rng.choice([0, 0.002, 0.03]) for kind in slow}
-    history = [f"seed {seed}, nodes {segment.names}, {segment.mode}"]
+        host.support = messages.KernelSupport(rng.random() < 0.8, rng.random() < 0.8)
+    in_process = "".join(name for name, host in segment.hosts.items() if not host.support.responds)
+    history = [f"seed {seed}, nodes {segment.names}, {segment.mode}, in process: {in_process}"]
     try:
         for _ in range(ROUNDS):
             segment.changes.clear()
@@ -172,6 +178,8 @@ def _check_fault(segment: Segment, rng: Random, history: list[str]) -> None:
     kind, name = rng.choice(_ALL), rng.choice(segment.names)
     own = {*segment.hosts[name].places}
     movable = own if kind in _LOCAL else () if kind in _HARMLESS else segment.addresses.values()
+    if kind in {Faults.pod_restart, Faults.routes_restart} and not segment.hosts[name].support.responds:
+        movable = own
     for seconds in kind(Faults(segment, name, rng)):
         history.append(f"{segment.cluster.now:.2f} {kind.__name__} of {name} for {seconds:.1f} s")
         segment.run(min(4, seconds))

@@ -184,7 +184,7 @@ class Segment:
 
     def stop(self, name: str) -> None:
         """Ends the processes of a node."""
-        self.hosts[name].announcer = None
+        self.hosts[name].stop()
         self.stop_daemon(name)
 
     def stop_daemon(self, name: str) -> None:

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import io
 import json
+import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from ipaddress import ip_address
 from typing import Any
 
+import pytest
+
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.waiting import wait_until
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Level, Report
@@ -21,6 +26,7 @@ from weaveipam.routing.services.announcer import Announcer
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice, Response
 from weaveipam.routing.services.driver.host import ServiceHost
+from weaveipam.routing.services.driver.responder_parts import TRIAL_TABLE, ProcessPart
 from weaveipam.routing.services.driver.sockets import Sockets
 from weaveipam.routing.services.node_probe import Target
 from weaveipam.system.log import PlainLog
@@ -42,6 +48,21 @@ def ip(namespace: str, words: str) -> Any:
     """The decoded output of `ip`."""
     command = ["ip", "-json", "-netns", namespace, *words.split()]
     return json.loads(subprocess.run(command, check=True, capture_output=True).stdout or "null")
+
+
+@contextmanager
+def rejecting(namespace: str, *families: str, table: str = TRIAL_TABLE) -> Iterator[None]:
+    """Makes a kernel reject our tables with EPERM, as in a user namespace: `nft` owns their name."""
+    if not shutil.which("nft"):
+        pytest.skip("nft is missing: apt-get install nftables")
+    nft = ["ip", "netns", "exec", namespace, "nft"]
+    with subprocess.Popen([*nft, "-i"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0) as owner:
+        assert owner.stdin is not None
+        owner.stdin.write("".join(f"add table {it} {table} {{ flags owner; }}\n" for it in families).encode())
+        wait_until(
+            lambda: subprocess.check_output([*nft, "list tables"], text=True).count(table) == len(families)
+        )
+        yield
 
 
 class Node:
@@ -143,7 +164,10 @@ class Node:
         return within(self.namespace, ask)
 
     def close(self) -> None:
-        """Closes the sockets."""
+        """Closes the sockets, and ends the child process."""
+        for part in self.host.responder._parts:
+            if isinstance(part, ProcessPart):
+                part.remove()
         self.netlink.close()
         self.host.events.close()
         self.sockets.perform(messages.Listen({}))

@@ -53,6 +53,7 @@ class VirtualHost:
         self.places: dict[Address, Places] = {}
         self._expires_at = -math.inf
         self._rules = messages.SetRules()
+        self.support = messages.KernelSupport()
         self.delays: dict[type, float] = {}
         """The seconds that each kind of action takes."""
         self.announcer: Announcer | None = None
@@ -72,6 +73,13 @@ class VirtualHost:
         self.announcer = Announcer(RoutesConfig())
         self._listening = messages.Listen({})
         self._jobs = []
+
+    def stop(self) -> None:
+        """Ends `weaveipam routes`, and the addresses that it responds for itself."""
+        self.announcer = None
+        self.places = {
+            key: it for key, it in self.places.items() if self.support.responds or is_on_interface(it)
+        }
 
     def change_device(self, **attributes: Any) -> None:
         """Changes the interface, which the kernel reports."""
@@ -122,7 +130,10 @@ class VirtualHost:
                 own = {DeviceAddress(self.interface, INDEX): True}
                 routes = self._routes if reads_routes else None
                 lease_s = max(0, self._expires_at - now)
-                announcer.note_facts(HostFacts([self.device], own, routes, dict(self.places), lease_s), now)
+                announcer.note_facts(
+                    HostFacts([self.device], own, routes, dict(self.places), lease_s, support=self.support),
+                    now,
+                )
             case messages.Hold():
                 if action.renews or not self.places:
                     self._expires_at = now + action.lease_s

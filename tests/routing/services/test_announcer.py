@@ -7,6 +7,7 @@ import pytest
 from support.announcer_faults import run_seed
 from support.failover import Segment
 from support.mutation import Mutation
+from weaveipam.core.protocol.node_profile import HANDOVER_S
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp
 from weaveipam.routing.services.holdings import LIFETIME_S, Holdings
 from weaveipam.routing.services.messages import Hold, Probe, ReadHost, SendReport, SetRules
@@ -96,3 +97,17 @@ def test_addresses_expire_without_the_daemon() -> None:
     segment.run(LIFETIME_S + 5)
 
     assert ["drops", "takes"] == [change[2] for change in segment.changes]
+
+
+def test_a_node_that_responds_in_process_hands_over_before_it_exits() -> None:
+    """The next node has the address, and knows where its connections are, before the first node exits."""
+    segment = Segment("abc")
+    segment.endpoints["a"] = "ab"
+    announcer = segment.hosts["a"].announcer
+    assert announcer
+
+    announcer.note_exit(segment.cluster.now)
+    segment.run(HANDOVER_S)
+
+    assert [("b", "takes"), ("a", "drops")] == [change[1:3] for change in segment.changes]
+    assert "10.0.0.1" == segment.entry("b", "a")["previous"]

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import re
+import resource
 import shutil
+import signal
 import socket
 import subprocess
 import time
@@ -16,10 +20,11 @@ from simulations.testbeds.hosts.namespaces import ping, veth
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from simulations.testbeds.waiting import wait_until
-from support.holding import V4, V6, Node, ip, local
+from support.holding import V4, V6, Node, ip, local, rejecting
 from support.patience import PATIENCE_S
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.cleanup import undo_kernel
+from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs
 from weaveipam.routing.kernel.nft_netlink import generation
 from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
 from weaveipam.routing.services.choice import Choice
@@ -28,7 +33,7 @@ from weaveipam.routing.services.driver.responder import read_responding
 from weaveipam.routing.services.driver.sockets import LinkSocket, announce_addresses
 from weaveipam.routing.services.holdings import LIFETIME_S
 from weaveipam.routing.services.interfaces import ROUTES_S
-from weaveipam.routing.services.messages import Announce, Channel, Probe
+from weaveipam.routing.services.messages import Announce, Channel, KernelSupport, Probe
 
 pytestmark = [
     pytest.mark.root,
@@ -36,6 +41,8 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("nft"), reason="nft is missing: apt-get install nftables"),
 ]
 both_families = pytest.mark.parametrize("address", [V4, V6])
+both_responders = pytest.mark.parametrize("node", ["", "netdev"], ids=["kernel", "process"], indirect=True)
+in_process = pytest.mark.parametrize("node", ["netdev"], indirect=True)
 
 OWN = {V4: "172.30.0.1", V6: "fd30::1"}
 
@@ -55,7 +62,7 @@ def hardware_of(namespace: str) -> str:
     return str(ip(namespace, "link show eth0")[0]["address"])
 
 
-def responders(client: str, address: str, frame: bytes = b"") -> set[str]:
+def responders(client: str, address: str, frame: bytes = b"", *, expected: bool = False) -> set[str]:
     """The MAC addresses that respond to a probe, or to `frame`, before the node responds for itself."""
     target, own = ip_address(address), ip_address(OWN[address])
 
@@ -75,17 +82,22 @@ def responders(client: str, address: str, frame: bytes = b"") -> set[str]:
                 sockets.probe(probe._replace(address=own))
                 time.sleep(0.02)
                 responses += sockets.responses()
+            if expected and target not in dict(responses):  # a process can respond later than the kernel
+                responses += wait_until(lambda: [it for it in sockets.responses() if it[0] == target])
         return {hardware for claimed, hardware in responses if claimed == target}
 
     return within(client, ask)
 
 
 @pytest.fixture
-def node(host: str) -> Iterator[Node]:
-    """A node that forwards, with the sysctls of kube-proxy's `strictARP`."""
+def node(host: str, request: pytest.FixtureRequest) -> Iterator[Node]:
+    """A node that forwards, with `strictARP`. The parameter has the table families that its kernel lacks."""
     for name in ("ipv4.ip_forward", "ipv6.conf.all.forwarding", "ipv4.conf.all.arp_ignore"):
         set_sysctl(host, f"net.{name}", "1")
     with closing(Node(host)) as made:
+        if families := getattr(request, "param", "").split():
+            with rejecting(host, *families):
+                made.read_profile()
         yield made
 
 
@@ -98,6 +110,7 @@ def client(segments: Segments, host: str) -> str:
 
 
 @both_families
+@both_responders
 def test_pings_are_answered(node: Node, client: str, address: str) -> None:
     """A client and the node itself can ping the address, although no interface has it."""
     node.reconcile(layer2(address))
@@ -105,7 +118,7 @@ def test_pings_are_answered(node: Node, client: str, address: str) -> None:
     assert ping(client, address, PATIENCE_S) is not None
     assert ping(node.namespace, address, PATIENCE_S) is not None
     assert address not in run(node.namespace, "ip", "address")
-    assert {hardware_of(node.namespace)} == responders(client, address)
+    assert {hardware_of(node.namespace)} == responders(client, address, expected=True)
 
     node.reconcile()
 
@@ -114,6 +127,7 @@ def test_pings_are_answered(node: Node, client: str, address: str) -> None:
 
 
 @both_families
+@both_responders
 def test_a_cache_entry_is_replaced_and_confirmed(node: Node, client: str, address: str) -> None:
     """A client accepts the announcement, and the response to its unicast probe."""
     hardware = hardware_of(node.namespace)
@@ -138,6 +152,7 @@ def test_a_new_mac_address_is_announced(node: Node, client: str, choice: Choice)
     wait_until(lambda: ip(client, f"neighbour show {choice.address}")[0]["lladdr"] == hardware)
 
 
+@both_responders
 def test_duplicate_address_detection_fails(node: Node, client: str) -> None:
     """Another host's kernel does not take the address."""
     node.reconcile(layer2(V6))
@@ -148,6 +163,7 @@ def test_duplicate_address_detection_fails(node: Node, client: str) -> None:
 
 
 @both_families
+@both_responders
 def test_only_translated_packets_pass(node: Node, client: str, address: str) -> None:
     """A packet for another port neither reaches the host, nor is forwarded or redirected."""
     dnat = f"dnat {'ip6' if address == V6 else 'ip'} to {OWN[address]}"
@@ -191,6 +207,7 @@ def test_an_address_that_ipvs_has_bound_is_delivered(node: Node, client: str, ad
 
 
 @pytest.mark.parametrize(("tag", "count"), [("", 1), ("8100a000", 1), ("81000007", 0), ("88a80007", 0)])
+@both_responders
 def test_other_vlans_get_no_response(node: Node, client: str, tag: str, count: int) -> None:
     """A request in another VLAN is ignored, but one whose tag only has a priority is not."""
     node.reconcile(layer2(V4))
@@ -198,7 +215,12 @@ def test_other_vlans_get_no_response(node: Node, client: str, tag: str, count: i
     request = ARP_PACKET.pack(ETHERNET, IP, 6, 4, REQUEST, sender, bytes(4), bytes(6), ip_address(V4).packed)
 
     assert count == len(
-        responders(client, V4, BROADCAST + sender + bytes.fromhex(tag) + ARP.to_bytes(2) + request)
+        responders(
+            client,
+            V4,
+            BROADCAST + sender + bytes.fromhex(tag) + ARP.to_bytes(2) + request,
+            expected=bool(count),
+        )
     )
 
 
@@ -259,7 +281,7 @@ def test_foreign_changes_are_repaired(node: Node, client: str, change: str) -> N
     assert held == node.read_profile().held
     assert "ff02::1:ff00:200" in run(node.namespace, "ip", "maddress")
     for address in (V4, V6):
-        assert {hardware_of(node.namespace)} == responders(client, address)
+        assert {hardware_of(node.namespace)} == responders(client, address, expected=True)
         assert ping(client, address, PATIENCE_S) is not None
 
 
@@ -278,6 +300,7 @@ def test_a_saved_ruleset_loads_and_is_repaired(node: Node) -> None:
 
 
 @both_families
+@both_responders
 def test_a_macvlan_pod_is_answered(segments: Segments, node: Node, client: str, address: str) -> None:
     """The host's macvlan responds to a pod on the same parent, and other clients hear only the parent."""
     pod, shim = segments.add_pod().rpartition("/")[2], "02:00:00:00:00:07"
@@ -295,7 +318,7 @@ def test_a_macvlan_pod_is_answered(segments: Segments, node: Node, client: str, 
 
     node.until(resolves, layer2(address, probes=True))
 
-    assert {hardware_of(node.namespace)} == responders(client, address)
+    assert {hardware_of(node.namespace)} == responders(client, address, expected=True)
     assert {"eth0"} == {action.device for action in node.actions if isinstance(action, Announce)}
 
 
@@ -316,6 +339,7 @@ def test_the_rules_do_not_depend_on_the_addresses(node: Node) -> None:
 
 
 @both_families
+@both_responders
 def test_a_handover(segments: Segments, node: Node, address: str) -> None:
     """Each of two nodes recognizes the other, and the first keeps the address until the second has it."""
     choice = layer2(address, probes=True)
@@ -360,6 +384,7 @@ def test_a_conflict_is_heard_behind_a_firewall(node: Node, client: str, address:
 
 
 @both_families
+@both_responders
 def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
     """The node holds the address throughout, so it is not probed again and cannot move."""
     node.reconcile(local(address))
@@ -371,6 +396,7 @@ def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
 
 
 @pytest.mark.parametrize("subnet", ["203.0.113.0/24", "2001:db8:d::/64"])
+@both_responders
 def test_a_vlan_without_an_address(segments: Segments, node: Node, subnet: str) -> None:
     """A link reports its on-link route, and as one of the other devices it serves and is probed."""
     network, visitor = ip_network(subnet), segments.add_pod().rpartition("/")[2]
@@ -417,12 +443,8 @@ def test_a_route_may_be_missing_for_a_moment(node: Node) -> None:
 
 
 def test_a_kernel_that_rejects_the_rules(node: Node) -> None:
-    """A new address is left to other nodes, and a `local` one stays. Here, `nft` owns the table's name."""
-    command = ["ip", "netns", "exec", node.namespace, "nft", "--interactive"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0) as owner:
-        assert owner.stdin is not None
-        owner.stdin.write(b"add table netdev weaveipam { flags owner; }\n")
-        node.until(lambda: run(node.namespace, "nft", "list tables"))
+    """After a successful trial, an error leaves a new address to other nodes, and a `local` one in place."""
+    with rejecting(node.namespace, "netdev", table="weaveipam"):
         node.reconcile(local(V6))
 
         node.reconcile(layer2(V4), layer2(V6))
@@ -431,3 +453,64 @@ def test_a_kernel_that_rejects_the_rules(node: Node) -> None:
     assert {ip_address(V6)} == profile.held
     assert "kernel-refused" in [report.event for report in node.reports.standing()]
     assert "services: local" in profile.failures[ip_address(V4)]
+    assert not profile.responds_in_process
+
+
+def test_a_transient_error_does_not_choose_the_process(node: Node) -> None:
+    """A trial that fails for lack of resources decides nothing, and is repeated."""
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+
+    def read_without_sockets() -> None:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (1, limits[1]))
+        try:
+            node.host.responder.read({1: "lo"}, ())
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+
+    within(node.namespace, read_without_sockets)
+    results = [node.host.responder.support]
+    node.read_profile()
+
+    assert [None, KernelSupport()] == [*results, node.host.responder.support]
+    assert not run(node.namespace, "nft", "list ruleset")
+
+
+@in_process
+def test_the_process_is_replaced_and_obeys_the_lease(node: Node, client: str) -> None:
+    """A killed child is started again with the current MAC address, but only for the rest of the lease."""
+    node.reconcile(layer2(V4))
+    (pid,) = map(int, subprocess.check_output(["ip", "netns", "pids", node.namespace]).split())
+    os.kill(pid, signal.SIGKILL)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    assert node.read_profile(1).responds_in_process
+    assert {hardware_of(node.namespace)} == responders(client, V4, expected=True)
+
+    ip(node.namespace, "link set eth0 address 02:00:00:00:00:07")
+    node.read_profile(2)
+    assert {"02:00:00:00:00:07"} == responders(client, V4, expected=True)
+
+    run(node.namespace, "nft", "flush ruleset")
+    assert node.read_profile(LIFETIME_S - 0.1).held
+    time.sleep(0.1)
+    assert not any(responders(client, V4) for _ in range(5))
+
+
+@pytest.mark.skipif(not shutil.which("iptables"), reason="iptables is missing")
+@pytest.mark.parametrize("node", ["inet", "inet netdev"], indirect=True)
+@both_families
+def test_iptables_drops_unserved_packets(node: Node, client: str, address: str) -> None:
+    """Without the `inet` table, the address is answered too, and its packets do not return to the segment."""
+    node.reconcile(layer2(address))
+    firewall = Firewall(masquerade=False, forward_accept=False, log=node.reports)
+    within(
+        node.namespace, lambda: firewall.reconcile(FirewallInputs(services={}, unserved=node.rules.unserved))
+    )
+
+    def is_dropped() -> object:
+        ping(client, address, 0.1)
+        rules = run(node.namespace, "ip6tables-save" if address == V6 else "iptables-save", "-c")
+        return re.search(rf"\[[1-9].* -d {address}/.* -j DROP", rules)
+
+    wait_until(is_dropped)
+    node.reconcile()
+    assert not node.rules.unserved

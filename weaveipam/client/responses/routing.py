@@ -206,6 +206,8 @@ class Announcements(TypedDict):
     """Calico's autodetection. This node adds no address that Calico could choose. Empty without Calico."""
     checks_proxy_rules: bool
     """Whether this node's kube-proxy has failed, so that the node checks whether its rules still exist."""
+    responding_in_process: list[str]
+    """The nodes on which `weaveipam routes` responds for `layer2` addresses, because the kernel cannot."""
     in_use: dict[str, str]
     """
     The addresses of gateways and of the API server, and those that the nodes' subnets reserve, each with its

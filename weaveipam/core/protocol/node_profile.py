@@ -36,6 +36,8 @@ Network: TypeAlias = IPv4Network | IPv6Network
 LinkState: TypeAlias = Literal["up", "recovering", "down", "unused"]
 """An interface's state. `recovering` was just down or passes no traffic. `unused` never gets addresses."""
 
+HANDOVER_S = 5.0
+"""The most seconds for which a node with `responds_in_process` delays its exit, to hand over addresses."""
 CONFLICTS_MAX = 64
 """The most conflicts in a published profile. The same limit applies to failures."""
 
@@ -140,6 +142,8 @@ class NodeProfile(NamedTuple):
     """The IP versions in which a failed kube-proxy has left no rules. Not published."""
     bond_ports: tuple[str, ...] = ()
     """The MAC addresses of bond ports that no link has. A `balance-alb` bond responds to ARP with them."""
+    responds_in_process: bool = False
+    """Whether `weaveipam routes` responds for `layer2` addresses, because the kernel cannot."""
 
 
 def _flatten(profile: NodeProfile) -> dict[str, Any]:
@@ -192,6 +196,7 @@ def profile_from_document(document: Any) -> NodeProfile:
             is_cordoned=_require_type(bool, values["is_cordoned"]),
             avoids_cordoned=_require_type(bool, values["avoids_cordoned"]),
             has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
+            responds_in_process=_require_type(bool, values["responds_in_process"]),
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
             unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),
             probe_results=ProbeResults(

@@ -34,6 +34,7 @@ class Summary(NamedTuple):
     watched: Sequence[responses.WatchedLink] = ()
     calico: Sequence[responses.CalicoDetection] = ()
     checks_proxy_rules: bool = False
+    responding_in_process: Sequence[str] = ()
 
 
 class _Entry(NamedTuple):

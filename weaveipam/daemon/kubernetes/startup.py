@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import NamedTuple
@@ -63,6 +63,8 @@ class KubernetesParts(NamedTuple):
     audit: Audit = audit_nothing
     find_restarting: FindRestarting = find_none_restarting
     preview: Preview | None = None
+    hand_over: Callable[[], Awaitable[None]] | None = None
+    """Delays a requested exit while Service addresses move away."""
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -142,4 +144,5 @@ async def start_kubernetes(
         audit,
         checker.find_restarting,
         partial(preview, client, services.read_view),
+        services.hand_over,
     )

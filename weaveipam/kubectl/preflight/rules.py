@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -158,17 +157,6 @@ def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
         plan.values["services.announceFromControlPlane"] = True
 
 
-def _check_kernels(cluster: Cluster, plan: Plan) -> None:
-    for node in cluster.nodes:
-        version = node["status"]["nodeInfo"]["kernelVersion"]
-        if version and [int(number) for number in re.findall(r"\d+", version)] < [5, 4]:
-            plan.notes.append(
-                f"Node {node['metadata']['name']} has Linux {version}, but layer2 mode needs 5.4. Use "
-                '`services: local`, and follow "Prepare nodes for local and remote mode" in the manual.'
-            )
-            return
-
-
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
     for name in cluster.load_balancers:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
@@ -211,7 +199,6 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),
     (_choose_announcers, {"services"}),
-    (_check_kernels, {"services"}),
     (_name_migrations, {"services"}),
     (_fit_multus, {"secondary-networks"}),
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from pathlib import Path
@@ -18,7 +18,6 @@ from weaveipam.routing.kernel.routes import RouteLookup, look_up, next_hops
 from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
 from weaveipam.routing.model import IPVS_DEVICE, Address, Device, Prefix, View
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.driver.responder import read_responding
 
 PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
@@ -30,12 +29,18 @@ _ARP_BY_DEVICE = (1, 2, 8)
 
 
 def read_facts(
-    config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int, choices: Mapping[Address, Choice]
+    config: RoutesConfig,
+    view: View,
+    prefixes: Sequence[Prefix],
+    mtu: int,
+    choices: Mapping[Address, Choice],
+    responding: Collection[Address] = (),
 ) -> Facts:
     """
     Returns all facts except the gossip ports, firewall drops and duplicate addresses.
 
     `prefixes` are the routed prefixes, `mtu` is the pod MTU, and `choices` describe the Service addresses.
+    `responding` includes the addresses that this host holds without an interface.
 
     Raises:
         OSError: a netlink request fails.
@@ -47,7 +52,8 @@ def read_facts(
         paths = [path for family in Family for path in _sample_paths(netlink, view, prefixes, family, source)]
         peers = _peer_routes(netlink, view)
         addresses = read_addresses(netlink)
-        held = _held_services(netlink, addresses, choices)
+        present = {*responding, *(it.assigned.interface.ip for it in addresses if it.is_service)}
+        held = _held_services(netlink, present, choices)
         rp_filter_remedies = _rp_filter_remedies(netlink, addresses, held)
     ipvs = next((index for index, name in socket.if_nameindex() if name == IPVS_DEVICE), None)
     proxied = {it.assigned.interface.ip for it in addresses if it.header.device == ipvs and not it.is_service}
@@ -116,12 +122,11 @@ def _ipvs_answers_arp(addresses: Sequence[AddressEntry], proxied: Iterable[Choic
 
 
 def _held_services(
-    netlink: Netlink, addresses: Sequence[AddressEntry], choices: Mapping[Address, Choice]
+    netlink: Netlink, present: Collection[Address], choices: Mapping[Address, Choice]
 ) -> dict[Address, Device]:
     """Returns the Service addresses that the kernel holds, each with the device of its clients."""
     devices = {name: Device(name, index) for index, name in socket.if_nameindex()}
     uplinks = {version: look_up(netlink, client).device.name for version, client in FAR_CLIENTS.items()}
-    present = {*read_responding(), *(it.assigned.interface.ip for it in addresses if it.is_service)}
     names = {
         address: uplinks[address.version] if choice.mode == "remote" else choice.device or ""
         for address, choice in choices.items()

@@ -37,8 +37,8 @@ from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.check.transit import Sources
-from weaveipam.routing.model import Address, Prefix, View
-from weaveipam.routing.services.choice import Choice
+from weaveipam.routing.model import Prefix, View
+from weaveipam.routing.services.driver.loop import AnnouncerLoop
 from weaveipam.system.log import PlainLog
 
 INSPECT_S = 60.0
@@ -69,7 +69,7 @@ class HostInspector:
         log: Receives the findings, and also holds those that the rest of the process has reported.
         repair: Reconciles the routes and firewall rules once more, and waits for that.
         others: Returns additional findings about the host.
-        choices: Returns the daemon's choice for each Service address.
+        announcer: Knows the Service addresses.
     """
 
     def __init__(
@@ -78,13 +78,13 @@ class HostInspector:
         log: PlainLog,
         repair: Callable[[], None],
         others: Callable[[], Sequence[Report]],
-        choices: Callable[[], Mapping[Address, Choice]],
+        announcer: AnnouncerLoop,
     ) -> None:
         self._config = config
         self._log = log
         self._repair = repair
         self._others = others
-        self._choices = choices
+        self._announcer = announcer
         self._nftables = Nftables()
         self._forwarding = ForwardWatch()
         sources = Sources()
@@ -172,8 +172,10 @@ class HostInspector:
         self._report("probes", list(diagnose_losses(results, self._config.port)))
 
     def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
-        choices = self._choices()
-        facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu, choices)
+        choices = self._announcer.choices()
+        facts = read_facts(
+            self._config, routed.view, routed.prefixes, routed.mtu, choices, self._announcer.held()
+        )
         if force_reload or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)

@@ -25,6 +25,8 @@ THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES
 """The chains that close ports: to pods on this node and on other nodes, and on Service addresses."""
 MOVED = "WEAVEIPAM-MOVED"
 """The chain that forwards open connections to the previous node after a Service address has moved here."""
+UNSERVED = "WEAVEIPAM-UNSERVED"
+"""The chain that drops the untranslated packets for `layer2` addresses, if nftables cannot."""
 HOST_PORTS = "WEAVEIPAM-HOST-PORTS"
 """
 The name for the rules that exempt Service addresses from the host ports of the CNI plugin `portmap`.
@@ -32,6 +34,8 @@ The name for the rules that exempt Service addresses from the host ports of the 
 This is not a real chain. The rules must return from `portmap`'s own chain, so they are inserted at its top.
 Each rule has this name as its comment, by which it is found again.
 """
+SERVICE_TREES = SERVICES, MOVED, UNSERVED
+"""The chains that have a tree of Service addresses."""
 PARENTS: Mapping[str, tuple[str, str]] = {
     MASQUERADE: ("nat", "POSTROUTING"),
     FROM_NODE: ("nat", "POSTROUTING"),
@@ -40,6 +44,7 @@ PARENTS: Mapping[str, tuple[str, str]] = {
     OTHER_NODES: ("mangle", "FORWARD"),
     SERVICES: ("mangle", "PREROUTING"),
     MOVED: ("mangle", "PREROUTING"),
+    UNSERVED: ("mangle", "FORWARD"),
     HOST_PORTS: ("nat", "CNI-HOSTPORT-DNAT"),
 }
 """The table and the parent chain of each of our chains. The parent jumps to our chain."""
@@ -190,6 +195,16 @@ def moved_chain(version: int, moved: Mapping[Address, Address]) -> Chain | None:
     # A route cannot divert a packet that is addressed to this host, so send a copy and drop the original.
     leaves = [_leaf(address, f"-j TEE --gateway {moved[address]}", "-j DROP") for address in addresses]
     return Chain(version, MOVED, (*rules, f"-j {root_of(MOVED)}"), build_tree(MOVED, leaves))
+
+
+def unserved_chain(version: int, addresses: Iterable[Address]) -> Chain | None:
+    """Returns the chain that keeps packets for these addresses from being forwarded, or None without any."""
+    leaves = [_leaf(address, "-j DROP") for address in addresses if address.version == version]
+    return (
+        Chain(version, UNSERVED, (f"-j {root_of(UNSERVED)}",), build_tree(UNSERVED, leaves))
+        if leaves
+        else None
+    )
 
 
 def _port_matches(ports: Collection[Port]) -> Iterator[str]:

@@ -22,13 +22,14 @@ from weaveipam.routing.firewall.chains import (
     MASQUERADE,
     MOVED,
     PARENTS,
-    SERVICES,
+    SERVICE_TREES,
     Chain,
     Pods,
     host_ports_chain,
     moved_chain,
     node_chains,
     services_chain,
+    unserved_chain,
 )
 from weaveipam.routing.firewall.masquerade import forward_chain, from_node_chain, masquerade_chain
 from weaveipam.routing.firewall.rule_tree import Tree, parse_tree, tree_changes
@@ -62,6 +63,8 @@ class FirewallInputs(NamedTuple):
     """
     own: Collection[Address] = ()
     """The host's own addresses."""
+    unserved: Collection[Address] = ()
+    """The addresses whose packets must be dropped unless kube-proxy has translated them."""
 
 
 class Firewall:
@@ -116,7 +119,7 @@ class Firewall:
         decidable = {
             name
             for name in PARENTS
-            if (inputs.services is not None if name in {SERVICES, HOST_PORTS, MOVED} else inputs.prefixes)
+            if (inputs.services is not None if name in {*SERVICE_TREES, HOST_PORTS} else inputs.prefixes)
         }
         errors, handover_warning = [], None
         for version in PROGRAMS:
@@ -158,6 +161,7 @@ class Firewall:
         chains.append(services_chain(version, inputs.services or {}))
         chains.append(host_ports_chain(version, inputs.services or {}, inputs.own))
         chains.append(moved_chain(version, inputs.moved))
+        chains.append(unserved_chain(version, inputs.unserved))
         return [chain for chain in chains if chain is not None]
 
     def _ensure_chain(self, chain: Chain, inputs: FirewallInputs, *, checks_tree: bool) -> None:
@@ -230,7 +234,7 @@ def _remove_chain(version: int, name: str) -> bool:
         while iptables.run(version, ["-t", table, "-D", parent, "-j", name]) is not None:
             pass
         iptables.restore(version, f"*{table}\n:{name} - [0:0]\n-X {name}\nCOMMIT\n")
-    if name in {SERVICES, MOVED}:
+    if name in SERVICE_TREES:
         for iptables in in_use():
             _update_tree(iptables, Chain(version, name, ()), None)
     return bool(variants)

@@ -88,17 +88,18 @@ class Connection(socket.socket):
         self.send(kind.get(family, NLM_F_DUMP, values))
         return self._responses(kind)
 
-    def commit(self, changes: Iterable[bytes]) -> None:
-        """Applies changes to nftables atomically."""
+    def commit(self, changes: Iterable[bytes], *, is_trial: bool = False) -> None:
+        """Applies changes to nftables atomically. In a trial, the kernel only checks them."""
         marker = _NFGENMSG.pack(0, 0, _SUBSYS_NFTABLES)
-        batch = b"".join((_frame(_BATCH_BEGIN, 0, marker), *changes, _frame(_BATCH_END, 0, marker)))
+        end = b"" if is_trial else _frame(_BATCH_END, 0, marker)
+        batch = b"".join((_frame(_BATCH_BEGIN, 0, marker), *changes, end))
         with suppress(PermissionError):  # in a user namespace, the default size has to suffice
             self.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, len(batch))
         with Connection._commits_lock:
             self.send(batch)
             # The kernel responds to a transaction only with errors, which precede the next response.
             self.get(_GENERATIONS, 0)
-            Connection._commits += 1
+            Connection._commits += not is_trial
 
     def foreign_generation(self) -> int:
         """Returns a number that changes with every transaction, except those made with `commit`."""

@@ -35,6 +35,15 @@ HAS_LEASE = is_in(MARK.masked(bytes(4)), _LEASE)
 _SET_TIMEOUT, _TYPE_IPV4, _TYPE_IPV6, _TYPE_MARK = 0x10, 7, 8, 19
 _ADDRESS_SETS = {4: {"key_type": _TYPE_IPV4, "key_len": 4}, 6: {"key_type": _TYPE_IPV6, "key_len": 16}}
 _LEASE_SET = {"key_type": _TYPE_MARK, "key_len": 4, "flags": _SET_TIMEOUT}
+_UNSUPPORTED = {
+    errno.ENOENT,
+    errno.EOPNOTSUPP,
+    errno.EAFNOSUPPORT,
+    errno.EPROTONOSUPPORT,
+    errno.EINVAL,
+    errno.EPERM,
+}
+"""The errors for a missing feature. In a user namespace, new kernels reject rewriting packets with EPERM."""
 _ELEMENTS_MAX = 1000
 """The most elements in one message, because the length of an attribute has 16 bits."""
 
@@ -69,6 +78,17 @@ class OwnTable:
         self._fingerprint: object = None
         self._generation: int | None = None
         """The generation of the ruleset at which the table was last found intact."""
+
+    def is_supported(self, definition: Definition) -> bool:
+        """Returns whether the kernel would accept a definition. Raises OSError after a transient error."""
+        try:
+            with Connection() as connection:
+                connection.commit([*self._replace(definition), *self._renewal(1)], is_trial=True)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+            return False
+        return True
 
     def install(self, definition: Definition, lease_s: float, elements: Iterable[Element] = ()) -> None:
         """Atomically creates or replaces the table."""

@@ -6,10 +6,9 @@ import socket
 import struct
 from array import array
 from collections.abc import Sequence
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv6Address
 
 from weaveipam.routing.kernel.icmp import checksum
-from weaveipam.routing.model import Address
 
 ETHERNET = 1
 IP, ARP, IPV6 = 0x0800, 0x0806, 0x86DD
@@ -40,7 +39,7 @@ def arp_packet(operation: int, sender: bytes, source: bytes, receiver: bytes, ta
     return ARP_PACKET.pack(ETHERNET, IP, 6, 4, operation, sender, source, receiver, target)
 
 
-def solicited_group(address: Address) -> bytes:
+def solicited_group(address: IPv4Address | IPv6Address) -> bytes:
     """Returns the multicast group in which an address is solicited (RFC 4291, section 2.7.1)."""
     return _SOLICITED_NODES + address.packed[13:]
 

@@ -59,15 +59,16 @@ class Announcer:
         self._config = config
         self.host = Interfaces(config)
         self.session = Session()
-        self._holdings = Holdings()
-        self._planner = Planner(config, self.host, self._holdings)
-        self._rules = ServiceRules(self.host, self._holdings)
+        self.holdings = Holdings()
+        self._planner = Planner(config, self.host, self.holdings)
+        self._rules = ServiceRules(self.host, self.holdings)
         self._nodes = NodeProbes(self.host)
         self._arp = GratuitousArp()
         self._kernel = _KernelSchedule()
         self._actions: list[Action] = []
         self._listening = Listen({})
         self._unproxied: tuple[int, ...] = ()
+        self._is_exiting = False
         self._reconcile_at = math.inf
 
     @property
@@ -87,12 +88,12 @@ class Announcer:
         self._kernel = _KernelSchedule(now, is_notified=self._kernel.is_notified, has_new_facts=True)
         before = {(index, link.hardware) for index, link in self.host.links.items()}
         has_changed = self.host.update(facts, now)
-        if self._holdings.inherited is None:
-            self._holdings.inherit(facts, now)
+        if self.holdings.inherited is None:
+            self.holdings.inherit(facts, now)
             self._export()
         repairs = self._planner.repairs(facts.places, now, covers_all=has_changed)
-        if repairs or (has_changed and self._holdings.places):
-            self._hold(Hold(repairs, self.host.links, self._holdings.expires_at - now, is_repair=True))
+        if repairs or (has_changed and self.holdings.places):
+            self._hold(Hold(repairs, self.host.links, self.holdings.expires_at - now, is_repair=True))
         if has_changed:
             self._planner.full_pass_at = now
             self._nodes.set_targets(self.session.response.watched)
@@ -112,13 +113,13 @@ class Announcer:
     def note_held(self, request: Hold, result: Held, now: float) -> None:
         """Takes the result of a `Hold`."""
         self._kernel.is_busy = False
-        before = {address: self._holdings[address] for address in result.places}
-        self._holdings.record(result.places)
+        before = {address: self.holdings[address] for address in result.places}
+        self.holdings.record(result.places)
         if not request.is_repair:
             self._planner.note_errors(result.errors, now)
             for address, places in before.items():
                 choice = self.session.choices.get(address)
-                self._actions += (_withdrawal(address, it, choice) for it in places - self._holdings[address])
+                self._actions += (_withdrawal(address, it, choice) for it in places - self.holdings[address])
         self._announce(result.places, now)
         self._reconsider(result.places)
         if result.places:
@@ -159,6 +160,11 @@ class Announcer:
         self._unproxied = versions
         self._reconcile_at = now
 
+    def note_exit(self, now: float) -> None:
+        """Offers the addresses to other nodes, because they will not outlast this process."""
+        self._is_exiting = True
+        self._reconcile_at = now
+
     def hear(self, channel: Channel, address: Address, hardware: str, now: float) -> None:
         """Takes a packet in which the host with the MAC address `hardware` claims an address."""
         if channel.kind != "addresses":
@@ -197,8 +203,10 @@ class Announcer:
             {address: why for address, (_, why) in self._planner.failures.items()},
             self._config.ignore_exclude_label,
             self._config.remote_needs_endpoints,
-            is_holding=bool(self._holdings.texts),
-            held=frozenset(self._holdings.texts),
+            is_ready=not self._is_exiting,
+            is_holding=bool(self.holdings.texts) and not self._is_exiting,
+            responds_in_process=not self.host.facts.support.responds,
+            held=frozenset(self.holdings.texts),
             probe_results=results._replace(isolated=results.isolated + self.host.unplugged),
             unproxied=self._unproxied,
             bond_ports=self.host.bond_ports,
@@ -209,7 +217,7 @@ class Announcer:
         if self._kernel.is_notified:
             return self._kernel.paused_until
         periodic_at = self._kernel.read_at + (WAIT_S if self.session.choices else IDLE_S)
-        expires_at = self._holdings.expires_at if self._holdings.places else math.inf
+        expires_at = self.holdings.expires_at if self.holdings.places else math.inf
         return max(self._kernel.paused_until, min(periodic_at, expires_at, self.host.due_at))
 
     def _send_packets(self, now: float) -> None:
@@ -224,7 +232,7 @@ class Announcer:
 
     def _reconcile(self, now: float) -> float:
         """Sends a report, or else applies the daemon's choices. Returns when to do that again."""
-        session, holdings, profile = self.session, self._holdings, self.profile()
+        session, holdings, profile = self.session, self.holdings, self.profile()
         if session.is_waiting or now < self._kernel.paused_until:
             return math.inf
         if not session.use_response(profile, now):
@@ -234,7 +242,7 @@ class Announcer:
         return now if session.is_outdated or profile != self.profile() else due_at
 
     def _apply_choices(self, now: float) -> float:
-        choices, holdings = self.session.choices, self._holdings
+        choices, holdings = self.session.choices, self.holdings
         scope = self._planner.take_scope(choices, now)
         self._actions += self._rules.update(scope, choices, now)
         plan = self._planner.plan(scope, self.session, self._rules.blocked, now)
@@ -265,7 +273,7 @@ class Announcer:
         """Tells the neighbours about those of the addresses that stay here, and have a new place."""
         for address in addresses:
             choice = self._planner.staying.get(address)
-            places = self.host.facing_segment(self._holdings[address]) if choice else NOWHERE
+            places = self.host.facing_segment(self.holdings[address]) if choice else NOWHERE
             if self._arp.update(address, places, now) and choice:
                 for _, device, length in sorted(places):
                     fields = {"address": f"{address}/{length}", "device": device, "services": choice.services}
@@ -273,7 +281,7 @@ class Announcer:
 
     def _export(self) -> None:
         if self._config.export_table is not None:
-            self._actions.append(Export(frozenset(self._holdings.remote.values())))
+            self._actions.append(Export(frozenset(self.holdings.remote.values())))
 
 
 @dataclass(slots=True)

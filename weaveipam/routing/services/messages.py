@@ -41,6 +41,13 @@ class LinkRoutes(NamedTuple):
     """The device index and the subnet of each configured route without a gateway, in any table."""
 
 
+class KernelSupport(NamedTuple):
+    """Which of the two nftables tables for `layer2` addresses the kernel supports."""
+
+    responds: bool = True
+    filters: bool = True
+
+
 class HostFacts(NamedTuple):
     """The result of `ReadHost`."""
 
@@ -55,6 +62,7 @@ class HostFacts(NamedTuple):
     """The devices that have `rp_filter`, but no IPv4 address."""
     can_probe: bool = True
     """Whether the process has the capability NET_RAW."""
+    support: KernelSupport = KernelSupport()
 
 
 class ReadHost(NamedTuple):
@@ -131,6 +139,7 @@ class SetRules(NamedTuple):
     services: ServicePorts | None = None
     moved: Mapping[Address, Address] = {}
     own: frozenset[Address] = frozenset()
+    unserved: frozenset[Address] = frozenset()
 
 
 class ReadProxyRules(NamedTuple):

@@ -61,6 +61,7 @@ class ServiceRules:
         self._handovers = Handovers()
         self._ports: dict[Address, frozenset[Port]] = {}
         """The ports of each filtered address, also on other nodes, so that a failover needs no new rule."""
+        self._unserved: set[Address] = set()
         self._rules = SetRules()
         self.blocked: dict[Address, int] = {}
         """The addresses whose rules are not installed yet, each with the serial that has requested them."""
@@ -75,6 +76,9 @@ class ServiceRules:
             if (choice := choices.get(address)) and choice.ports is not None and self._is_exposed(choice):
                 self._ports[address] = choice.ports
             has_changed |= before != self._ports.get(address)
+            if bool(choice and self._lacks_filter(choice)) != (address in self._unserved):
+                self._unserved ^= {address}
+                has_changed = True
         moving = (choices[address] for address in {*scope, *self._rules.moved} if address in choices)
         moved = self._handovers.previous(moving, self._holdings.places, now)
         return [self._request(moved)] if has_changed or moved != self._rules.moved else []
@@ -94,11 +98,19 @@ class ServiceRules:
             choice.mode != "layer2" or self._host.has_ipvs or is_on_interface(self._holdings[choice.address])
         )
 
+    def _lacks_filter(self, choice: Choice) -> bool:
+        """Returns whether iptables must drop an address's unserved packets, because nftables cannot."""
+        is_here = choice.here or choice.address in self._holdings.places
+        return is_here and choice.mode == "layer2" and not self._host.facts.support.filters
+
     def _request(self, moved: Mapping[Address, Address]) -> SetRules:
         ports = dict(self._ports)
         for address in self._host.own:
             ports.pop(address, None)
         new = set(ports).difference(self._rules.services or ()) | set(moved).difference(self._rules.moved)
-        self._rules = SetRules(self._rules.serial + 1, ports, moved, self._host.own)
+        new |= self._unserved - self._rules.unserved
+        self._rules = SetRules(
+            self._rules.serial + 1, ports, moved, self._host.own, frozenset(self._unserved)
+        )
         self.blocked |= dict.fromkeys(new, self._rules.serial)
         return self._rules

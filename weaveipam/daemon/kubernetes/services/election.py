@@ -206,6 +206,11 @@ class NodeElection:
             if str(address) not in self._owners and not address.is_link_local
         }
 
+    @cached_property
+    def responding_in_process(self) -> list[str]:
+        """The nodes whose kernels cannot respond for `layer2` addresses."""
+        return sorted(name for name, node in self._profiles.items() if node.responds_in_process)
+
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
         """
         Adds the address of the previous announcer, `node`, to a choice that moves the Service address here.

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.node_profile import NodeProfile
+from weaveipam.core.protocol.node_profile import HANDOVER_S, NodeProfile
 from weaveipam.core.protocol.requests import Ask, Response
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import (
@@ -176,6 +176,18 @@ class ElectionLoop:
             self._due.set()
             await self._stepped.wait()
             return self._state.results.election.copy_view()
+
+    async def hand_over(self) -> None:
+        """Waits while `weaveipam routes`, which is normally stopped too, hands over this node's addresses."""
+
+        def is_done() -> bool:
+            report = self._inputs.report
+            return not (report and report.responds_in_process and report.held)
+
+        if not is_done():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(HANDOVER_S), self._stepped:
+                    await self._stepped.wait_for(is_done)
 
     async def follow(self) -> None:
         """Watches the Services, runs the elections and stores the snapshots, until cancelled."""

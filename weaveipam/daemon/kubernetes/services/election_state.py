@@ -188,7 +188,7 @@ class ElectionState:
         if report is not None and inputs.services is not None:
             return report._replace(
                 is_running=now < self._timers.routes_down_at,
-                is_ready=inputs.is_ready,
+                is_ready=inputs.is_ready and report.is_ready,
                 probe_results=report.probe_results._replace(is_deaf=self._is_deaf(report)),
                 is_holding=report.is_holding and now < self._timers.holding_until,
                 is_cordoned=inputs.is_cordoned,
@@ -354,6 +354,7 @@ class ElectionState:
             members=results.election.reachability if results.has_addresses else "",
             watched=[link.document() for link in self._watched],
             calico=inputs.calico,
+            responding_in_process=results.election.responding_in_process,
             checks_proxy_rules=self._prefers_others(inputs.proxy) and not inputs.proxy.is_healthy,
         )
         self.table.update(summary, changes)

@@ -31,6 +31,7 @@ from weaveipam.routing.services.messages import (
     Held,
     Hold,
     HostFacts,
+    KernelSupport,
     LinkRoutes,
     Mode,
     Places,
@@ -60,9 +61,10 @@ class ServiceHost:
         self._config = config
         self._netlink = netlink
         self.events = Subscription()
+        self.responder = Responder(netlink)
         self._interfaces = InterfaceHolder(netlink, config.service_device)
         self._holders: dict[Holder, set[Mode]] = {
-            Responder(netlink): {"layer2"},
+            self.responder: {"layer2"},
             self._interfaces: {"local", "remote"},
         }
         self._can_probe = False
@@ -93,6 +95,7 @@ class ServiceHost:
             lease_s,
             {name for name in spare if device_sysctl(name, "rp_filter")},
             self._can_probe,
+            self.responder.support or KernelSupport(),
         )
 
     def hold(self, request: Hold) -> Held:

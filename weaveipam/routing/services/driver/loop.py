@@ -19,6 +19,7 @@ from typing import Any
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.node_profile import HANDOVER_S
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.kernel.proxy_rules import lacks_rules
 from weaveipam.routing.model import Address, Prefix
@@ -70,6 +71,19 @@ class AnnouncerLoop:
     def choices(self) -> dict[Address, Choice]:
         """Returns the latest choice for each Service address."""
         return dict(self._announcer.session.choices)
+
+    def held(self) -> set[Address]:
+        """Returns the addresses that this host holds."""
+        return set(self._announcer.holdings.places)
+
+    def hand_over(self, host: ServiceHost) -> None:
+        """Waits a few seconds for other nodes to take the addresses that end with this process."""
+        if self._announcer.host.facts.support.responds or not host.responder.places:
+            return
+        self._post(self._announcer.note_exit)
+        until = time.monotonic() + HANDOVER_S
+        while host.responder.places and time.monotonic() < until:
+            time.sleep(0.05)
 
     def note_rules(self, rules: messages.SetRules) -> None:
         """Notes that the firewall has applied these `rules`, or has tried to."""

@@ -1,16 +1,16 @@
 """
-Makes the kernel respond to ARP and NDP for `layer2` addresses, without adding them to an interface.
+Responds to ARP and NDP for `layer2` addresses, without adding them to an interface.
 
 `responder_rules` builds the nftables tables that do so. They outlast this process for the rest of their
-lease, so a new process takes over the addresses that it finds there.
+lease, so a new process takes over the addresses that it finds there. If the kernel does not support a table,
+a child process or iptables takes its place.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TypeAlias
 
 from weaveipam.core.protocol.node_profile import Link
 from weaveipam.routing.kernel.netlink import Netlink
@@ -19,44 +19,13 @@ from weaveipam.routing.kernel.own_table import Element, OwnTable
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.driver import responder_rules as rules
 from weaveipam.routing.services.driver.multicast import join_groups, set_groups
+from weaveipam.routing.services.driver.responder_parts import Devices, ProcessPart, TablePart
 from weaveipam.routing.services.driver.responder_rules import Layout, Listener
-from weaveipam.routing.services.messages import NOWHERE, Hold, Place, Places
+from weaveipam.routing.services.messages import NOWHERE, Hold, KernelSupport, Place, Places
 
-_NO_RESPONDER = (
-    "the kernel rejected the nftables rules for the mode layer2: {error}. They need Linux 5.4 or newer, with "
-    "the modules nft_fwd_netdev, nft_fib_inet and nft_nat. Install those, or set services: local in the pool"
-)
+_NO_RESPONDER = "the mode layer2 cannot be set up: {error}. If this persists, set services: local in the pool"
 _UNKNOWN = Layout(frozenset(), frozenset(), ())
 """The layout of tables that must be replaced, because they are inherited or damaged."""
-
-Devices: TypeAlias = Mapping[Address, Collection[int]]
-"""The indexes of the devices that respond for each address."""
-
-
-class _Table:
-    """One of the two tables."""
-
-    def __init__(self, family: int) -> None:
-        self._table = OwnTable(family, rules.TABLE)
-        self._is_netdev = family == NETDEV
-        self._build = rules.responses if self._is_netdev else rules.filters
-
-    def install(self, layout: Layout, devices: Devices, lease_s: float) -> None:
-        self._table.install(self._build(layout), lease_s, self._elements(devices))
-
-    def update(self, before: Devices, after: Devices, lease_s: float) -> None:
-        old, new = self._elements(before), self._elements(after)
-        self._table.update(new - old, old - new, lease_s)
-
-    def has(self, layout: Layout) -> bool:
-        return self._table.has(self._build(layout))
-
-    def remove(self) -> None:
-        self._table.remove()
-
-    def _elements(self, devices: Devices) -> set[Element]:
-        pairs = ((address, it if self._is_netdev else 0) for address in devices for it in devices[address])
-        return {(rules.set_name(address.version, device), address.packed) for address, device in pairs}
 
 
 class Responder:
@@ -64,7 +33,9 @@ class Responder:
 
     def __init__(self, netlink: Netlink) -> None:
         self._netlink = netlink
-        self._parts = [_Table(INET), _Table(NETDEV)]
+        self._parts: list[TablePart | ProcessPart] = [TablePart(INET), TablePart(NETDEV)]
+        self.support: KernelSupport | None = None
+        """None until the rules have been tried without a transient error."""
         self.places: dict[Address, Places] = {}
         self._layout: Layout | None = None
         """The layout of the tables, or None if there are none."""
@@ -73,6 +44,9 @@ class Responder:
     def read(self, names: Mapping[int, str], _entries: object) -> float:
         is_first = not self._indices
         self._indices = {name: index for index, name in names.items()}
+        if self.support is None and not self.places:
+            with suppress(OSError):
+                self._choose_parts()
         if is_first:
             return self._inherit(names)
         if self._layout and all(part.has(self._layout) for part in self._parts):
@@ -104,6 +78,12 @@ class Responder:
         if self._layout and not self._try_update({}, {}, lease_s):
             self._install(self._layout, lease_s)
 
+    def _choose_parts(self) -> None:
+        responses, filters = TablePart(NETDEV), TablePart(INET)
+        self.support = KernelSupport(responses.is_supported(), filters.is_supported())
+        self._parts = [filters] if self.support.filters else []
+        self._parts.append(responses if self.support.responds else ProcessPart())
+
     def _inherit(self, names: Mapping[int, str]) -> float:
         elements, lease_s = OwnTable(NETDEV, rules.TABLE).read()
         for address, devices in _devices_in(elements if lease_s else ()).items():
@@ -111,7 +91,7 @@ class Responder:
             self._record({address: frozenset(places)})
         if self.places:
             self._layout = _UNKNOWN
-        elif elements:
+        elif elements or OwnTable(INET, rules.TABLE).read()[0]:
             self._remove()
         return lease_s
 

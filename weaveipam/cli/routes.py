@@ -12,6 +12,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -28,7 +29,8 @@ from weaveipam.cli.common import Failure, common, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.routing.lazy_imports import hide_openssl, import_messages_only
+from weaveipam.errors import ConfigError
+from weaveipam.routing.lazy_imports import hide_openssl, import_messages_only, reveal_ssl
 from weaveipam.system.log import PlainLog
 
 ConflistInstaller = Callable[[int], Path | None]
@@ -187,9 +189,23 @@ def _run_routes(
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signal_number, lambda *_: routes_loop.end())
     try:
-        routes_loop.run()
+        routes_loop.run(_has_successor)
     except OSError as error:
         raise Failure(f"cannot maintain routes: {error.strerror}") from None
+
+
+def _has_successor() -> bool:
+    """Returns whether this process is being stopped for a rollout of its DaemonSet, not an uninstall."""
+    if "KUBERNETES_SERVICE_HOST" not in os.environ:
+        return False
+    reveal_ssl()
+    import asyncio  # noqa: PLC0415 - needs much memory, and only at the exit
+
+    from weaveipam.kube import access, rollout  # noqa: PLC0415 - as above
+
+    with suppress(ConfigError):  # the pod has no service account
+        return asyncio.run(rollout.will_be_replaced(access.from_pod(os.environ), "routes"))
+    return False
 
 
 def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:

@@ -26,6 +26,12 @@ def hide_openssl() -> None:
             sys.modules.setdefault(name, None)  # type: ignore[arg-type] # None makes an import fail
 
 
+def reveal_ssl() -> None:
+    """Lets modules that are imported from now on use TLS, after `hide_openssl`."""
+    if sys.modules.get("ssl") is None:
+        sys.modules.pop("ssl", None)
+
+
 def import_messages_only() -> None:
     """
     Registers an empty `pyroute2` package, so that importing a submodule does not load the others.

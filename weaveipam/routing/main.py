@@ -23,7 +23,9 @@ from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.inspection import AppliedRouting, HostInspector
 from weaveipam.routing.check.server import remove_socket, serve
+from weaveipam.routing.firewall.expiry import EXPIRY_S, has_service_rules, set_expiry
 from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs
+from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Port, View
 from weaveipam.routing.pods.host import Host, ReconcileResult
@@ -98,6 +100,7 @@ class RoutesLoop:
         self._owners = OwnersWatch(self._client, config.pools, log, self._interrupt_wait)
         self._tunnel_addresses = TunnelAddresses(self._client, log, self.wake)
         self._rules_due = threading.Event()
+        self._rules_lock = threading.Lock()
         self._announcer = AnnouncerLoop(config, log, self.wake, self._rules_due.set)
         self._state = StateFile(config.socket)
         self._notifier = Notifier(os.environ)
@@ -138,9 +141,11 @@ class RoutesLoop:
         self._ended = True
         self.wake()
 
-    def run(self) -> None:
+    def run(self, has_successor: Callable[[], bool] = bool) -> None:
         """
         Maintains the routes until `end` is called.
+
+        The rules for Services then expire, unless `has_successor` says that another process will follow.
 
         Raises:
             OSError: the process is not allowed to read routes, or the state file cannot be written.
@@ -173,10 +178,20 @@ class RoutesLoop:
                         self._state.publish(State(ready=False, detail=self._owners.why_stale or why))
                 why = self._wait_for_round(netlink, events, host, len(view.nodes) if view else 0)
         self._announcer.hand_over(service_host)
+        self._expire_rules(has_successor)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
             # problem, for example after Services have been disabled.
             remove_socket(self._config.socket)
+
+    def _expire_rules(self, has_successor: Callable[[], bool]) -> None:
+        self._rules_lock.acquire(timeout=_ROUND_TIMEOUT_S)  # stops the firewall thread
+        try:
+            if has_service_rules() and not has_successor():
+                set_expiry(EXPIRY_S)
+        except IptablesError as error:
+            why = f"{error}. The rules for Services stay until you run `weaveipam routes --remove`"
+            self._log(Report.warning("firewall-incomplete", why=why))
 
     def _serve(self) -> None:
         """Opens the socket on which the daemon requests findings. Routing works even if this fails."""
@@ -296,9 +311,11 @@ class RoutesLoop:
             forward_accept=self._config.forward_accept,
             log=self._log,
         )
+        with self._rules_lock, suppress(OSError, IptablesError):  # the first change of a chain does this too
+            set_expiry(None)
         while True:
             self._rules_due.clear()
-            with self._rule_rounds.track_round():
+            with self._rules_lock, self._rule_rounds.track_round():
                 inputs, rules = self._firewall_inputs, self._announcer.rules
                 firewall.reconcile(
                     inputs._replace(

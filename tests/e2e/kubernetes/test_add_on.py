@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import re
+import socket
+import time
 from collections.abc import Iterator
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -19,6 +21,7 @@ from support.add_on import NAD_CRD, configure_pod_network, nad
 from support.chart import needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell, user_of_new_cluster
 from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.routing.firewall.expiry import EXPIRY_S
 from weaveipam.routing.services.driver.responder import read_responding
 
 pytestmark = [
@@ -203,3 +206,37 @@ def test_each_feature_works_alone(user: User) -> None:
     user.run(f"kubectl exec node-1 -- ping -c1 -W5 {second}")
     user.run("kubectl delete service web")  # or `check` reports that no node announces it
     user.repeat(f"{WEAVEIPAM} check --network")
+
+
+@pytest.mark.nightly
+def test_the_port_filter_survives_a_rollout_but_not_an_uninstall(user: User) -> None:
+    """A stuck rollout keeps the host's ports closed, and a plain `helm uninstall` opens them."""
+    node = user.nodes[0]
+    for each in user.nodes:
+        start_pod_network(user, each)
+    (commands,) = sections()["Install beside another pod network"]
+    pool = f"services.pools[0].name=lan,services.pools[0].ranges[0]={SERVICE_ADDRESS}"
+    user.run(commands.replace("secondaryNetworks.enabled=true", pool))
+    user.run("kubectl create service loadbalancer web --tcp=80")
+    wait_for_service(user)
+    # kube-proxy's IPVS mode would give the node the address.
+    shell(node, f"ip link add kube-ipvs0 type bridge; ip address add {SERVICE_ADDRESS} dev kube-ipvs0")
+    outside = user.cluster.network.control
+
+    def reaches_host() -> bool:
+        user.run(f"nsenter --net={outside} ip neighbour flush to {SERVICE_ADDRESS}")
+        try:
+            in_network(outside, lambda: socket.create_connection((SERVICE_ADDRESS, 9), 2)).close()
+        except OSError as error:
+            return isinstance(error, ConnectionRefusedError)
+        return True
+
+    patch = "kubectl -n kube-system patch daemonset weaveipam -p 'spec: {template: {spec: {nodeSelector: {x: %s}}}}'"
+    user.run(patch % "stuck")
+    user.repeat('test -z "$(kubectl -n kube-system get pods -l app.kubernetes.io/name=weaveipam -o name)"')
+    time.sleep(EXPIRY_S + 5)
+    assert not reaches_host()
+
+    user.run(f"{patch % 'null'}; {commands.splitlines()[-1]}")
+    user.run("helm uninstall weaveipam -n kube-system")
+    wait_until(reaches_host, timeout_s=3 * EXPIRY_S, pause_s=2)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import itertools
 import json
+import re
 import select
 import shutil
 import socket
@@ -22,11 +23,14 @@ import pytest
 from simulations.testbeds.hosts.namespaces import ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.waiting import wait_until
 from weaveipam.core.protocol.reports import Level
-from weaveipam.routing.firewall.chains import Pods
+from weaveipam.routing.firewall.chains import SERVICE_TREES, Pods
+from weaveipam.routing.firewall.expiry import EXPIRY_S, set_expiry
 from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs, remove_rules
 from weaveipam.routing.kernel.iptables import VARIANTS, Iptables
 from weaveipam.routing.model import Port
+from weaveipam.routing.services.holdings import LIFETIME_S
 from weaveipam.system.log import PlainLog
 
 pytestmark = [
@@ -309,6 +313,31 @@ def test_host_port_exemptions_follow_the_services(network: Network) -> None:
     listed = within(one, lambda: network.iptables.run(4, ["-t", "nat", "-S", "CNI-HOSTPORT-DNAT"])) or ""
     assert ["192.0.2.2/32", "192.0.2.9/32"] == [line.split()[3] for line in listed.splitlines()[1:]]
     assert not out.getvalue()
+
+
+@pytest.mark.parametrize("address", ["172.30.0.200", "fd30::200"])
+def test_the_rules_for_services_expire(network: Network, address: str) -> None:
+    """The rules apply until their expiry, and again unchanged once a new process has cancelled it."""
+    one, key = network.one, ip_address(address)
+    ip(one, f"addr add {address} dev eth0" + (" nodad" if ":" in address else ""))
+    keep(one, NEEDS._replace(services={key: [OPEN]}, moved={key + 1: key - 1}, unserved=[key + 2]))
+
+    def listing() -> list[str]:
+        return re.findall(r"^-A .*", within(one, lambda: network.iptables.save(key.version)), re.MULTILINE)
+
+    before = listing()
+    within(one, lambda: set_expiry(3600))
+    assert reached(network.two, one, address) == {OPEN}
+    assert {*SERVICE_TREES, "CNI-HOSTPORT-DNAT"} == {
+        rule.split()[1] for rule in listing() if rule not in before
+    }
+
+    within(one, lambda: set_expiry(1))
+    wait_until(lambda: reached(network.two, one, address) == ALL)
+
+    within(one, lambda: set_expiry(None))
+    assert before == listing()
+    assert EXPIRY_S > LIFETIME_S
 
 
 def test_all_chains_are_removed(network: Network) -> None:

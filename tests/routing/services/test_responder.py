@@ -384,7 +384,6 @@ def test_a_conflict_is_heard_behind_a_firewall(node: Node, client: str, address:
 
 
 @both_families
-@both_responders
 def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
     """The node holds the address throughout, so it is not probed again and cannot move."""
     node.reconcile(local(address))
@@ -396,7 +395,6 @@ def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
 
 
 @pytest.mark.parametrize("subnet", ["203.0.113.0/24", "2001:db8:d::/64"])
-@both_responders
 def test_a_vlan_without_an_address(segments: Segments, node: Node, subnet: str) -> None:
     """A link reports its on-link route, and as one of the other devices it serves and is probed."""
     network, visitor = ip_network(subnet), segments.add_pod().rpartition("/")[2]

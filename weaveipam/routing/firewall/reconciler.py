@@ -222,9 +222,9 @@ def _remove_chain(version: int, name: str) -> bool:
     """Removes one of our chains from both iptables variants. Returns whether either variant had it."""
     table, parent = PARENTS[name]
     if name == HOST_PORTS:
-        variants = [variant for variant in in_use() if _inlined_rules(variant, version, name)]
+        variants = [variant for variant in in_use() if inlined_rules(variant, version, name)]
         for iptables in variants:
-            _install_inlined(iptables, Chain(version, name, ()))
+            install_inlined(iptables, Chain(version, name, ()))
             iptables.run(version, ["-t", table, "-X", parent])  # fails if another program uses the parent
         return bool(variants)
     variants = [
@@ -243,18 +243,18 @@ def _remove_chain(version: int, name: str) -> bool:
 def _list_chain(iptables: Iptables, chain: Chain) -> str | None:
     """Returns the iptables listing of a chain with its reference count, or None if it does not exist."""
     if chain.name == HOST_PORTS:
-        return str(_inlined_rules(iptables, chain.version, chain.name))
+        return str(inlined_rules(iptables, chain.version, chain.name))
     return iptables.run(chain.version, ["-t", PARENTS[chain.name][0], "-n", "-L", chain.name])
 
 
-def _inlined_rules(iptables: Iptables, version: int, name: str) -> dict[int, str]:
+def inlined_rules(iptables: Iptables, version: int, name: str) -> dict[int, str]:
     """Returns the rules of an inlined chain as iptables prints them, by their position in the parent."""
     table, parent = PARENTS[name]
     lines = (iptables.run(version, ["-t", table, "-S", parent]) or "").splitlines()
     return {position: line.removeprefix("-A ") for position, line in enumerate(lines) if name in line}
 
 
-def _install_inlined(iptables: Iptables, chain: Chain) -> None:
+def install_inlined(iptables: Iptables, chain: Chain) -> None:
     """
     Atomically replaces the rules of an inlined chain in its parent.
 
@@ -262,7 +262,7 @@ def _install_inlined(iptables: Iptables, chain: Chain) -> None:
     """
     table, parent = PARENTS[chain.name]
     iptables.run(chain.version, ["-t", table, "-N", parent])
-    present = _inlined_rules(iptables, chain.version, chain.name)
+    present = inlined_rules(iptables, chain.version, chain.name)
     wanted = {f"{parent} {rule}" for rule in chain.rules}
     is_on_top = max(present, default=0) == len(present)
     kept = wanted.intersection(present.values() if is_on_top else ())
@@ -294,7 +294,7 @@ def _update_tree(iptables: Iptables, chain: Chain, known: Tree | None) -> bool:
 def _install_chain(iptables: Iptables, chain: Chain) -> None:
     """Atomically replaces the rules of a chain, and adds the jump from its parent if that is missing."""
     if chain.name == HOST_PORTS:
-        _install_inlined(iptables, chain)
+        install_inlined(iptables, chain)
         return
     table, parent = PARENTS[chain.name]
     lines = [f"*{table}", f":{chain.name} - [0:0]", *(f"-A {chain.name} {rule}" for rule in chain.rules)]

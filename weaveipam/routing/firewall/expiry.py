@@ -1,0 +1,56 @@
+"""
+Lets the iptables rules for Services expire after weaveipam has been uninstalled.
+
+They cannot be removed immediately, because the host holds its addresses until their lease ends. The timer is
+an entry of the match `recent`, which kube-proxy needs too, so this works without nftables and ipsets. The
+first packet starts it.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address
+
+from weaveipam.routing.firewall.chains import HOST_PORTS, SERVICE_TREES, Chain
+from weaveipam.routing.firewall.reconciler import inlined_rules, install_inlined
+from weaveipam.routing.kernel.iptables import PROGRAMS, Iptables, IptablesError, in_use
+
+EXPIRY_S = 75
+"""Seconds for which the rules still apply. This must exceed the lease of the addresses."""
+_TIMER = "weaveipam-exit"
+_NO_BITS = {4: IPv4Address(0), 6: IPv6Address(0)}
+
+
+def has_service_rules() -> bool:
+    """Returns whether the host has any iptables rule for Services."""
+    return any(_service_chains())
+
+
+def set_expiry(seconds: int | None) -> None:
+    """Makes the rules stop matching after a while or, with None, never. Raises IptablesError on failure."""
+    for iptables, version, chains, listing in _service_chains():
+        # The mask maps all packets to one entry.
+        timer = f"-m recent --name {_TIMER}{version} --mask {_NO_BITS[version]}"
+        old = [line.replace("-A", "-D", 1) for line in listing if _TIMER in line]
+        new = [f"{timer} ! --rcheck {timer} --set", f"{timer} ! --rcheck --seconds {seconds} -j RETURN"]
+        added = [f"-I {chain} {rule}" for chain in chains for rule in reversed(new) if seconds]
+        if not (old or added):
+            continue
+        iptables.restore(version, "\n".join(["*mangle", *old, *added, "COMMIT", ""]))
+        # These rules are in another program's chain, so each tests the timer itself.
+        condition = f" {timer} --rcheck --seconds {seconds}" if seconds else ""
+        present = (it.partition(" ")[2] for it in inlined_rules(iptables, version, HOST_PORTS).values())
+        if rules := tuple(re.sub(r"( -m recent .*)? -j", f"{condition} -j", rule) for rule in present):
+            install_inlined(iptables, Chain(version, HOST_PORTS, rules))
+
+
+def _service_chains() -> Iterator[tuple[Iptables, int, list[str], list[str]]]:
+    """Yields each variant and IP version that has chains for Services, with those and the table's listing."""
+    for iptables, version in itertools.product(in_use(), PROGRAMS):
+        with suppress(IptablesError):  # a host without iptables has no rules
+            listing = (iptables.run(version, ["-t", "mangle", "-S"]) or "").splitlines()
+            if chains := [name for name in SERVICE_TREES if f"-N {name}" in listing]:
+                yield iptables, version, chains, listing

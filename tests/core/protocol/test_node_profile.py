@@ -24,11 +24,11 @@ UPLINK = Link("eth0", (ip_interface("192.0.2.1/24"),), "02:00:00:00:00:01", "rec
 def test_it_is_read_as_it_was_written() -> None:
     """A profile is read as it was written, and keys and fields of a later release are ignored."""
     vlan = Link("vlan", routes=(ip_network("203.0.113.0/24"),))
-    node = NodeProfile((vlan, UPLINK), (ADDRESS,), {ADDRESS: "m"}, {ADDRESS: "no"}, selectors=(7,))
-    probe_results = ProbeResults(
-        (ADDRESS,), (ADDRESS,), 2, (ADDRESS,), ("eth0",), is_deaf=True, has_lost_gateway=True
+    node = NodeProfile(
+        (vlan, UPLINK), (ADDRESS,), {ADDRESS: "m"}, {ADDRESS: "no"}, selectors=(7,), responds_in_process=True
     )
-    node = node._replace(is_holding=True, held=frozenset({ADDRESS}), probe_results=probe_results)
+    node = node._replace(is_holding=True, probe_results=ProbeResults((ADDRESS,), (ADDRESS,), 2, (ADDRESS,)))
+    node = node.with_local(held=frozenset({ADDRESS}), isolated=("eth0",), is_deaf=True, heard=(ADDRESS,))
     node = node._replace(terms={str(ADDRESS): 2}, is_cordoned=True, avoids_cordoned=True, bond_ports=("m",))
     document = json.loads(json.dumps(profile_to_document(node)))
     document["links"][0].append("later")

@@ -93,7 +93,7 @@ async def test_each_report_stands_alone() -> None:
     reports = []
 
     async def poll(report: NodeProfile | None, *_: object) -> bytes:
-        reports.append(report and sorted(map(str, report.held)))
+        reports.append(report and sorted(map(str, report.local.held)))
         return b"{}"
 
     api = web.Application(middlewares=[convert_errors])

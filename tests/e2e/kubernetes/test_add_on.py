@@ -231,7 +231,7 @@ def test_the_port_filter_survives_a_rollout_but_not_an_uninstall(user: User) -> 
             return isinstance(error, ConnectionRefusedError)
         return True
 
-    patch = "kubectl -n kube-system patch daemonset weaveipam -p 'spec: {template: {spec: {nodeSelector: {x: %s}}}}'"
+    patch = "kubectl -n kube-system patch ds weaveipam -p 'spec: {template: {spec: {nodeSelector: {x: %s}}}}'"
     user.run(patch % "stuck")
     user.repeat('test -z "$(kubectl -n kube-system get pods -l app.kubernetes.io/name=weaveipam -o name)"')
     time.sleep(EXPIRY_S + 5)

@@ -98,11 +98,11 @@ def test_a_deleted_address_stays_in_the_profile(node: Node, address: str) -> Non
     node.reconcile(local(address))
     ip(node.namespace, f"address flush dev eth0 to {address}")
 
-    assert node.read_profile(LIFETIME_S / 2).held
+    assert node.read_profile(LIFETIME_S / 2).local.held
     assert 0 < max(node.held().values()) <= LIFETIME_S / 2
 
     ip(node.namespace, f"address flush dev eth0 to {address}")
-    assert not node.read_profile(LIFETIME_S).held
+    assert not node.read_profile(LIFETIME_S).local.held
 
 
 def test_another_port_of_this_host_is_no_conflict(segments: Segments, node: Node) -> None:
@@ -144,7 +144,7 @@ def test_changes_lead_where_full_passes_do(segments: Segments, node: Node, seed:
             oracle.reconcile(*choices.values(), now=step * FULL_PASS_S)
 
             assert (devices(oracle), oracle.held().keys()) == (devices(node), node.held().keys())
-            assert oracle.announcer.profile().held == node.announcer.profile().held
+            assert oracle.announcer.profile().local.held == node.announcer.profile().local.held
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:

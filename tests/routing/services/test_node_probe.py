@@ -83,9 +83,9 @@ def test_a_node_is_silent_while_it_is_off(segments: Segments, watcher: Watcher) 
 def test_a_watcher_that_is_cut_off(segments: Segments, watcher: Watcher) -> None:
     """An isolated watcher does not report the node as silent, because the gateway does not reply either."""
     with segments.gap("one"):
-        watcher.until(lambda: watcher.results.is_deaf)
+        watcher.until(lambda: watcher.announcer.profile().local.is_deaf)
 
-    assert ((), ("eth0",)) == (watcher.results.silent, watcher.results.isolated)
+    assert ((), ("eth0",)) == (watcher.results.silent, watcher.announcer.profile().local.isolated)
 
 
 def test_a_node_that_stops_answering_pings(watcher: Watcher) -> None:
@@ -124,7 +124,7 @@ def test_probes_follow_a_new_mac_address(host: str, watcher: Watcher) -> None:
     watcher.until(lambda: watcher.now > later)
 
     assert hardware == ip(watcher.other, f"neighbour show {source}")[0]["lladdr"]
-    assert watcher.address in watcher.results.heard
+    assert watcher.address in watcher.announcer.profile().local.heard
 
 
 def test_probes_follow_a_recreated_interface(segments: Segments, host: str) -> None:
@@ -141,6 +141,6 @@ def test_probes_follow_a_recreated_interface(segments: Segments, host: str) -> N
             wait_until(lambda: ip(host, "link show lan")[0]["operstate"] == "UP")
             later = watcher.now + 30
 
-            watcher.until(lambda later=later: watcher.now > later and watcher.results.heard)  # type: ignore[misc] # a default
+            watcher.until(lambda later=later: watcher.now > later and watcher.announcer.profile().local.heard)  # type: ignore[misc] # a default
 
             ip(host, "link delete lan")

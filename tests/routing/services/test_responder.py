@@ -232,7 +232,7 @@ def test_a_new_process_takes_over(node: Node, client: str) -> None:
     assert "ff02::1:ff00:200" in run(node.namespace, "ip", "maddress")
 
     with closing(Node(node.namespace)) as successor:
-        assert {V4, V6} == set(map(str, successor.read_profile().held))
+        assert {V4, V6} == set(map(str, successor.read_profile().local.held))
         successor.reconcile(layer2(V4))
 
     assert (1, 0) == (len(responders(client, V4)), len(responders(client, V6)))
@@ -249,15 +249,15 @@ def test_the_lease_expires(node: Node, client: str) -> None:
     for now in (0, 50, 100):
         node.reconcile(*choices, now=now)
     run(node.namespace, "nft", "flush ruleset")
-    assert node.read_profile(100 + LIFETIME_S - 0.2).held
+    assert node.read_profile(100 + LIFETIME_S - 0.2).local.held
 
     wait_until(lambda: not within(node.namespace, read_responding), pause_s=0.05)
 
     assert V4 in run(node.namespace, "nft", "list ruleset")
     assert not responders(client, V4) | responders(client, V6)
     with closing(Node(node.namespace)) as successor:
-        assert not successor.read_profile().held
-    assert not node.read_profile(100 + LIFETIME_S).held
+        assert not successor.read_profile().local.held
+    assert not node.read_profile(100 + LIFETIME_S).local.held
     assert not run(node.namespace, "nft", "list ruleset")
 
 
@@ -274,11 +274,11 @@ def test_the_lease_expires(node: Node, client: str) -> None:
 def test_foreign_changes_are_repaired(node: Node, client: str, change: str) -> None:
     """The addresses work again before the daemon hears of anything, so they stay on this node."""
     node.reconcile(layer2(V4), layer2(V6))
-    held = node.read_profile().held
+    held = node.read_profile().local.held
 
     run(node.namespace, *change.split())
 
-    assert held == node.read_profile().held
+    assert held == node.read_profile().local.held
     assert "ff02::1:ff00:200" in run(node.namespace, "ip", "maddress")
     for address in (V4, V6):
         assert {hardware_of(node.namespace)} == responders(client, address, expected=True)
@@ -295,7 +295,7 @@ def test_a_saved_ruleset_loads_and_is_repaired(node: Node) -> None:
     assert not run(node.namespace, "nft", f"flush ruleset\n{saved}")
     assert "write reg 2" not in run(node.namespace, *listing)
 
-    assert node.read_profile().held
+    assert node.read_profile().local.held
     assert "write reg 2" in run(node.namespace, *listing)
 
 
@@ -344,15 +344,15 @@ def test_a_handover(segments: Segments, node: Node, address: str) -> None:
     """Each of two nodes recognizes the other, and the first keeps the address until the second has it."""
     choice = layer2(address, probes=True)
     moved = choice._replace(here=False, node="other", device=None)
-    node.until(lambda: node.announcer.profile().held, choice)
+    node.until(lambda: node.announcer.profile().local.held, choice)
     with closing(Node(segments.add("other", 0, 2))) as other:
         other.until(lambda: other.announcer.profile().conflicts, choice)
         assert [hardware_of(node.namespace)] == [*other.announcer.profile().conflicts.values()]
         other.take(choice, now=time.monotonic())
 
-        node.until(lambda: not node.announcer.profile().held, moved)
+        node.until(lambda: not node.announcer.profile().local.held, moved)
 
-        assert other.announcer.profile().held
+        assert other.announcer.profile().local.held
 
 
 def test_a_lost_address_ends_without_a_successor(node: Node) -> None:
@@ -361,7 +361,7 @@ def test_a_lost_address_ends_without_a_successor(node: Node) -> None:
     node.reconcile(kept, layer2(V4))
     for now in range(0, LIFETIME_S, 10):
         node.reconcile(kept, moved, now=now)
-    assert moved.address in node.announcer.profile().held
+    assert moved.address in node.announcer.profile().local.held
 
     node.reconcile(kept, moved, now=LIFETIME_S + OVERLAP_S)
 
@@ -376,7 +376,7 @@ def test_a_conflict_is_heard_behind_a_firewall(node: Node, client: str, address:
         "nft",
         "table inet host { chain incoming { type filter hook prerouting priority 0; drop; }; }",
     )
-    node.until(lambda: node.announcer.profile().held, layer2(address, probes=True))
+    node.until(lambda: node.announcer.profile().local.held, layer2(address, probes=True))
 
     within(client, lambda: announce_addresses("eth0", [ip_address(address)]))
 
@@ -390,7 +390,7 @@ def test_the_mode_changes_in_one_step(node: Node, address: str) -> None:
     for choice in (layer2(address, probes=True), local(address, probes=True)):
         node.reconcile(choice)
 
-        assert {choice.address} == node.read_profile().held
+        assert {choice.address} == node.read_profile().local.held
         assert bool(within(node.namespace, read_responding)) == (choice.mode == "layer2") != bool(node.held())
 
 
@@ -448,7 +448,7 @@ def test_a_kernel_that_rejects_the_rules(node: Node) -> None:
         node.reconcile(layer2(V4), layer2(V6))
 
     profile = node.read_profile()
-    assert {ip_address(V6)} == profile.held
+    assert {ip_address(V6)} == profile.local.held
     assert "kernel-refused" in [report.event for report in node.reports.standing()]
     assert "services: local" in profile.failures[ip_address(V4)]
     assert not profile.responds_in_process
@@ -488,7 +488,7 @@ def test_the_process_is_replaced_and_obeys_the_lease(node: Node, client: str) ->
     assert {"02:00:00:00:00:07"} == responders(client, V4, expected=True)
 
     run(node.namespace, "nft", "flush ruleset")
-    assert node.read_profile(LIFETIME_S - 0.1).held
+    assert node.read_profile(LIFETIME_S - 0.1).local.held
     time.sleep(0.1)
     assert not any(responders(client, V4) for _ in range(5))
 

@@ -7,8 +7,7 @@ for it. Nodes also probe each other, and publish the results so that addresses c
 
 `weaveipam routes` reports the profile to its daemon. The daemon adds the facts that follow from the node's
 labels, and publishes the result by gossip. Both steps use JSON, whose keys are the attribute names below, and
-readers ignore unknown keys. Attributes that are described as not published only travel from `weaveipam
-routes` to its daemon.
+readers ignore unknown keys. Gossip omits the `LocalReport`.
 """
 
 from __future__ import annotations
@@ -81,22 +80,31 @@ class ProbeResults(NamedTuple):
     """
     deaf: tuple[Address, ...] = ()
     """The addresses of other nodes that respond at the link layer, but no longer respond to pings."""
-    isolated: tuple[str, ...] = ()
-    """The interfaces on which all neighbours have stopped responding. Not published."""
-    is_deaf: bool = False
-    """Whether, on some interface, all neighbours have stopped responding to pings. Not published."""
-    has_lost_gateway: bool = False
-    """Whether a gateway has stopped responding. Not published."""
-    heard: tuple[Address, ...] = ()
-    """The probed nodes and gateways that respond. Not published."""
-    unheard: tuple[Address, ...] = ()
-    """The probed nodes and gateways that respond to no probe, even if they never did. Not published."""
     cut_off: tuple[Address, ...] = ()
     """The addresses of live nodes that are `unheard`, although their segment works for this node."""
 
 
-_PROBED = ("silent", "quiet", "deaf", "heard", "unheard", "cut_off")
-"""The attributes of `ProbeResults` that list addresses."""
+class LocalReport(NamedTuple):
+    """What `weaveipam routes` tells only its own daemon. In JSON, it is flattened into the `NodeProfile`."""
+
+    held: frozenset[Address] = frozenset()
+    """The layer 2 addresses that the node holds."""
+    unproxied: tuple[int, ...] = ()
+    """The IP versions in which a failed kube-proxy has left no rules."""
+    isolated: tuple[str, ...] = ()
+    """The interfaces on which all neighbours have stopped responding."""
+    is_deaf: bool = False
+    """Whether, on some interface, all neighbours have stopped responding to pings."""
+    has_lost_gateway: bool = False
+    """Whether a gateway has stopped responding."""
+    heard: tuple[Address, ...] = ()
+    """The probed nodes and gateways that respond."""
+    unheard: tuple[Address, ...] = ()
+    """The probed nodes and gateways that respond to no probe, even if they never did."""
+
+
+_PROBED, _HEARD = ("silent", "quiet", "deaf", "cut_off"), ("heard", "unheard")
+"""The attributes of `ProbeResults` and of `LocalReport` that list probed addresses."""
 
 
 class NodeProfile(NamedTuple):
@@ -122,12 +130,11 @@ class NodeProfile(NamedTuple):
     """Whether the daemon's pod is ready, and is not being deleted."""
     is_holding: bool = False
     """Whether the node holds layer 2 addresses, and keeps them even if its pod is not ready."""
-    held: frozenset[Address] = frozenset()
-    """The layer 2 addresses that the node holds. Not published."""
+    local: LocalReport = LocalReport()
     probe_results: ProbeResults = ProbeResults()
     terms: Mapping[str, int] | None = None
     """
-    The published form of `held`, which maps each address to its election term.
+    The published form of `local.held`, which maps each address to its election term.
 
     If two nodes hold the same address, the node with the higher term keeps it. None means that the node
     chooses announcers by hash alone, because its terms do not fit into its profile.
@@ -138,17 +145,19 @@ class NodeProfile(NamedTuple):
     """Whether the daemon elects cordoned nodes last. COMPAT(0.6.0, running): that release does not."""
     has_kube_proxy: bool = False
     """Whether the node is known to have a healthy kube-proxy."""
-    unproxied: tuple[int, ...] = ()
-    """The IP versions in which a failed kube-proxy has left no rules. Not published."""
     bond_ports: tuple[str, ...] = ()
     """The MAC addresses of bond ports that no link has. A `balance-alb` bond responds to ARP with them."""
     responds_in_process: bool = False
     """Whether `weaveipam routes` responds for `layer2` addresses, because the kernel cannot."""
 
+    def with_local(self, **changes: Any) -> NodeProfile:
+        """Returns the profile with some attributes of `local` replaced."""
+        return self._replace(local=self.local._replace(**changes))
+
 
 def _flatten(profile: NodeProfile) -> dict[str, Any]:
-    values = profile._asdict() | profile.probe_results._asdict()
-    del values["probe_results"]
+    values = profile._asdict() | profile.probe_results._asdict() | profile.local._asdict()
+    del values["probe_results"], values["local"]
     return values
 
 
@@ -159,8 +168,8 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
     """Converts a profile to a JSON document, omitting the keys that have their default values."""
     values = _flatten(profile)
     document = values | {
-        **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED)},
-        "held": sorted(map(str, profile.held)),
+        **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED, *_HEARD)},
+        "held": sorted(map(str, profile.local.held)),
         "links": list(map(_format_link, profile.links)),
         # COMPAT(0.6.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
@@ -191,20 +200,23 @@ def profile_from_document(document: Any) -> NodeProfile:
                 for address, why in values["failures"].items()
             },
             selectors=tuple(_require_type(int, number) for number in values["selectors"]),
-            held=frozenset(map(_parse_address, values["held"])),
             terms=_parse_terms(values["terms"]),
             is_cordoned=_require_type(bool, values["is_cordoned"]),
             avoids_cordoned=_require_type(bool, values["avoids_cordoned"]),
             has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
             responds_in_process=_require_type(bool, values["responds_in_process"]),
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
-            unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),
             probe_results=ProbeResults(
-                has_lost_gateway=_require_type(bool, values["has_lost_gateway"]),
                 silences=_require_type(int, values["silences"]),
+                **{key: tuple(map(_parse_address, values[key])) for key in _PROBED},
+            ),
+            local=LocalReport(
+                held=frozenset(map(_parse_address, values["held"])),
+                unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),
                 isolated=tuple(_require_type(str, name) for name in values["isolated"]),
                 is_deaf=_require_type(bool, values["is_deaf"]),
-                **{key: tuple(map(_parse_address, values[key])) for key in _PROBED},
+                has_lost_gateway=_require_type(bool, values["has_lost_gateway"]),
+                **{key: tuple(map(_parse_address, values[key])) for key in _HEARD},
             ),
             **{key: _require_type(bool, values[key]) for key in flags},
         )
@@ -266,11 +278,7 @@ def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
     If the profile is too large, it first loses redundant interface addresses, then its terms, and then links.
     """
     published = profile._replace(
-        held=frozenset(),
-        unproxied=(),
-        probe_results=profile.probe_results._replace(
-            isolated=(), is_deaf=False, has_lost_gateway=False, heard=(), unheard=()
-        ),
+        local=LocalReport(),
         conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )

@@ -67,8 +67,8 @@ class _ReportParser:
         except (AttributeError, TypeError) as error:
             raise ValueError(str(error)) from None
         report = profile_from_document(document | {"held": texts - self._texts})
-        kept = self._latest[1].held.difference(map(ip_address, self._texts - texts))
-        self._latest, self._texts = (body, report._replace(held=kept | report.held)), texts
+        kept = self._latest[1].local.held.difference(map(ip_address, self._texts - texts))
+        self._latest, self._texts = (body, report.with_local(held=kept | report.local.held)), texts
         return self._latest[1]
 
 

@@ -195,7 +195,6 @@ class Announcer:
 
     def profile(self) -> NodeProfile:
         """Returns what the daemon needs to know about this node."""
-        results = self._nodes.results
         return NodeProfile(
             tuple(self.host.links.values()),
             self.host.gateways,
@@ -206,9 +205,12 @@ class Announcer:
             is_ready=not self._is_exiting,
             is_holding=bool(self.holdings.texts) and not self._is_exiting,
             responds_in_process=not self.host.facts.support.responds,
-            held=frozenset(self.holdings.texts),
-            probe_results=results._replace(isolated=results.isolated + self.host.unplugged),
-            unproxied=self._unproxied,
+            probe_results=self._nodes.results,
+            local=self._nodes.local._replace(
+                held=frozenset(self.holdings.texts),
+                isolated=self._nodes.local.isolated + self.host.unplugged,
+                unproxied=self._unproxied,
+            ),
             bond_ports=self.host.bond_ports,
         )
 
@@ -222,9 +224,9 @@ class Announcer:
 
     def _send_packets(self, now: float) -> None:
         if now >= self._nodes.due_at:
-            before = self._nodes.results
+            before = self._nodes.results, self._nodes.local
             self._actions += self._nodes.step(now)
-            if before != self._nodes.results:
+            if before != (self._nodes.results, self._nodes.local):
                 self._reconcile_at = now
         for announcement in self._arp.take_due(now):
             if self._config.gratuitous and self.host.can_send(announcement.device):

@@ -12,7 +12,7 @@ import math
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
-from weaveipam.core.protocol.node_profile import ProbeResults
+from weaveipam.core.protocol.node_profile import LocalReport, ProbeResults
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.interfaces import Interfaces
@@ -51,6 +51,7 @@ class NodeProbes:
         """Gateways that respond to pings. Their ARP is ignored, as a hypervisor can respond for them."""
         self._responding: Collection[Address] = ()
         self.results = ProbeResults()
+        self.local = LocalReport()
         self.due_at = math.inf
 
     def set_targets(self, targets: Iterable[Target]) -> None:
@@ -84,7 +85,7 @@ class NodeProbes:
             self._heard[channel._replace(kind="nodes")].add(address)
 
     def step(self, now: float) -> Iterator[Probe | Report]:
-        """Runs the rounds that are due, and updates `results`."""
+        """Runs the rounds that are due, and updates `results` and `local`."""
         for channel, watch in self._watches.items():
             if now >= watch.due_at:
                 yield from self._run_round(channel, watch, now)
@@ -113,11 +114,13 @@ class NodeProbes:
         pings = [watch for key, watch in self._watches.items() if key.kind == "pings"]
         responding = [address for watch in links.values() for address in watch.responding]
         lost_pings = {address for watch in pings for address in watch.unheard}
-        before = self.results
+        before, was_isolated = self.results, self.local.isolated
         after = ProbeResults(
             quiet=tuple(address for watch in links.values() for address in watch.quiet),
             silent=tuple(address for watch in links.values() for address in watch.silent),
             deaf=tuple(address for watch in pings for address in watch.silent if address in responding),
+        )
+        self.local = LocalReport(
             isolated=tuple(device for device, watch in links.items() if watch.is_isolated),
             is_deaf=any(watch.is_isolated for watch in pings),
             has_lost_gateway=any(watch.has_lost_gateway for watch in links.values()),
@@ -136,7 +139,7 @@ class NodeProbes:
             yield Report.info("node-silent", **fields)
         for fields in log_fields({*after.deaf}.difference(before.deaf)):
             yield Report.info("node-drops-packets", **fields)
-        for device in {*after.isolated}.difference(before.isolated):
+        for device in {*self.local.isolated}.difference(was_isolated):
             yield Report.info("segment-silent", device=device)
         # A node counts once when it stops responding, and again when it goes from quiet to silent.
         silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))

@@ -46,12 +46,12 @@ class Session:
         return profile == self._reported and (is_unused or is_current)
 
     def report(self, profile: NodeProfile, held: Iterable[str], now: float) -> SendReport:
-        """Starts a report. `held` is the string form of `profile.held`, which is slow to compute."""
+        """Starts a report. `held` is the string form of its addresses, which is slow to compute."""
         self.is_waiting = True
         self._polled = None
         self._reported = profile
         self._reusable_until = now + REUSE_S
-        document = profile_to_document(profile._replace(held=frozenset())) | {"held": [*held]}
+        document = profile_to_document(profile.with_local(held=frozenset())) | {"held": [*held]}
         return SendReport(document, self.response.version)
 
     def expire(self) -> None:

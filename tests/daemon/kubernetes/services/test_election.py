@@ -357,7 +357,7 @@ def test_another_host_ends_no_announcement() -> None:
     """An ARP reply from a foreign host keeps a node from taking an address, but ends no announcement."""
     held, shared, new = (ip_address(f"10.0.0.{number}") for number in (200, 201, 202))
     conflicts = {held: "printer", shared: HOSTS["b"].links[0].hardware, new: "printer"}
-    node = HOSTS["a"]._replace(conflicts=conflicts, held=frozenset({held, shared}))
+    node = HOSTS["a"]._replace(conflicts=conflicts).with_local(held=frozenset({held, shared}))
 
     assert [shared, new] == [*with_relevant_conflicts(node, names_by_hardware(HOSTS)).conflicts]
 
@@ -482,7 +482,7 @@ def test_the_uplink_is_probed_for_a_vlan_without_addresses() -> None:
 def test_an_isolated_node_takes_no_address_on_its_vlan() -> None:
     """A node that hears nobody on its uplink does not assume that its VLAN works."""
     hosts = with_vlan("ab", "192.0.2.0/24")
-    hosts["a"] = hosts["a"]._replace(probe_results=ProbeResults(isolated=("eth0",)))
+    hosts["a"] = hosts["a"].with_local(isolated=("eth0",))
 
     assert "NoNode" == choice(service("b", PUBLIC), hosts=hosts, live="a").reason
 

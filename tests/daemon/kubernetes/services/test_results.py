@@ -14,7 +14,7 @@ from ring.ring import Peer
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
-from weaveipam.core.protocol.node_profile import Link, NodeProfile, ProbeResults, encode_profile
+from weaveipam.core.protocol.node_profile import Link, LocalReport, NodeProfile, ProbeResults, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
@@ -81,7 +81,7 @@ class World:
         """The inputs with all Services and members."""
         report = self.profiles[ME]
         held = frozenset(map(ip_address, report.terms or ()))
-        report = report._replace(held=held, is_holding=bool(held), terms=None)
+        report = report.with_local(held=held)._replace(is_holding=bool(held), terms=None)
         return self.inputs._replace(services=dict(self.services), members=self.members(), report=report)
 
 
@@ -172,8 +172,8 @@ def change_node(world: World, rng: Random) -> None:
         {"terms": None},
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
         *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy", "avoids_cordoned")),
-        {"probe_results": ProbeResults(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
-        {"probe_results": ProbeResults(isolated=("eth0",))},
+        {"local": LocalReport(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
+        {"local": LocalReport(isolated=("eth0",))},
     ]
     is_cured = rng.random() < 0.55
     world.profiles[name] = (
@@ -191,7 +191,7 @@ def change_probes(world: World, rng: Random) -> None:
     )
     changes: list[dict[str, Any]] = [
         {"probe_results": ProbeResults(silent, quiet, rng.randrange(3), deaf, cut_off=deaf)},
-        {"probe_results": ProbeResults(unheard=tuple(ip_address(host_of(other)) for other in NAMES))},
+        {"local": LocalReport(unheard=tuple(ip_address(host_of(other)) for other in NAMES))},
         {"probe_results": node.probe_results._replace(silent=node.probe_results.quiet)},
         {"conflicts": {ip_address(address): f"mac {rng.choice(NAMES)}" for address in node.terms or ()}},
     ]

@@ -282,7 +282,7 @@ class NodeElection:
             return self._choose_remote(choice, rule, services)
         if not any(service.endpoints for service in services):
             return choice._replace(why="no endpoint is ready", reason="NoEndpoints")
-        has_holder = address in self.presence.own.held or choice.address in self._terms
+        has_holder = address in self.presence.own.local.held or choice.address in self._terms
         if not has_holder and (node := self._unknown.announcer(announced, services)):
             return choice._replace(
                 node=node, chosen=node, announced=True, why=_explain_choice(node, services)
@@ -426,8 +426,8 @@ class NodeElection:
         address, presence, is_me = parse_address(choice.address), self.presence, node == self._me
         stand_in = self._layouts[node].stand_ins.get(choice.device or "")
         probed = {choice.device, stand_in and stand_in.name}
-        is_isolated = is_me and not probed.isdisjoint(presence.own.probe_results.isolated)
-        if is_isolated and address not in presence.own.held:
+        is_isolated = is_me and not probed.isdisjoint(presence.own.local.isolated)
+        if is_isolated and address not in presence.own.local.held:
             why = (
                 f"no neighbour responds to {node} on {choice.device}, so that node announces no new "
                 "address. Check that link"
@@ -505,7 +505,7 @@ def _without_holdings(node: NodeProfile) -> NodeProfile:
         terms=None if node.terms is None else {},
         conflicts={},
         failures={},
-        held=frozenset(),
+        local=node.local._replace(held=frozenset()),
         is_holding=node.is_holding and not node.is_ready,  # it matters only while the pod is replaced
     )
 
@@ -516,7 +516,7 @@ def _changed_holdings(before: NodeProfile, after: NodeProfile) -> set[str]:
         *_changed_keys(before.terms or {}, after.terms or {}),
         *_changed_keys(before.conflicts, after.conflicts),
         *_changed_keys(before.failures, after.failures),
-        *(before.held ^ after.held),
+        *(before.local.held ^ after.local.held),
     )
     return set(map(str, addresses))
 

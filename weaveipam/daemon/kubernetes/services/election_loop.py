@@ -182,7 +182,7 @@ class ElectionLoop:
 
         def is_done() -> bool:
             report = self._inputs.report
-            return not (report and report.responds_in_process and report.held)
+            return not (report and report.responds_in_process and report.local.held)
 
         if not is_done():
             with contextlib.suppress(TimeoutError):

@@ -189,7 +189,7 @@ class ElectionState:
             return report._replace(
                 is_running=now < self._timers.routes_down_at,
                 is_ready=inputs.is_ready and report.is_ready,
-                probe_results=report.probe_results._replace(is_deaf=self._is_deaf(report)),
+                local=report.local._replace(is_deaf=self._is_deaf(report)),
                 is_holding=report.is_holding and now < self._timers.holding_until,
                 is_cordoned=inputs.is_cordoned,
                 avoids_cordoned=True,
@@ -211,7 +211,7 @@ class ElectionState:
         Failed pings suggest this. But if a member's profile has changed since then, gossip still works, and a
         firewall is dropping only the pings.
         """
-        failed_before, self._pings_fail = self._pings_fail, report.probe_results.is_deaf
+        failed_before, self._pings_fail = self._pings_fail, report.local.is_deaf
         if not self._pings_fail:
             return False
         profiles = {name: content for name, content in self._members.contents.items() if name != self._name}
@@ -225,7 +225,7 @@ class ElectionState:
         sources = inputs.pools.pools, frozenset(self.results.announcers)
         if sources != self._rules[0]:
             self._rules = sources, PoolRules(*sources)
-        is_isolated = own is not None and (own.probe_results.is_deaf or own.probe_results.isolated)
+        is_isolated = own is not None and (own.local.is_deaf or own.local.isolated)
         return _View(
             self._members.hosts,
             self._members.live,
@@ -306,15 +306,15 @@ class ElectionState:
         if not has_report:
             return published
         if self._terms is None:
-            self._terms = {address: published.get(address, BASE) for address in map(str, own.held)}
-            self._held = own.held
+            self._terms = {address: published.get(address, BASE) for address in map(str, own.local.held)}
+            self._held = own.local.held
         election = self.results.election
-        is_isolated = own.probe_results.has_lost_gateway or election.presence.has_lost_majority
-        if self._term_inputs != (own.held, is_isolated):
-            held = self._terms.keys() ^ map(str, own.held ^ self._held)
+        is_isolated = own.local.has_lost_gateway or election.presence.has_lost_majority
+        if self._term_inputs != (own.local.held, is_isolated):
+            held = self._terms.keys() ^ map(str, own.local.held ^ self._held)
             rivals = election.rival_terms(held)
             self._terms = advance_terms(self._terms, held, rivals, is_isolated=is_isolated)
-            self._held, self._term_inputs = own.held, (own.held, is_isolated)
+            self._held, self._term_inputs = own.local.held, (own.local.held, is_isolated)
         return self._terms
 
     def _awaits_first_profile(self, now: float) -> bool:

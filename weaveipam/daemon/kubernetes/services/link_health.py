@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.node_profile import Address, NodeProfile, ProbeResults
+from weaveipam.core.protocol.node_profile import Address, LocalReport, NodeProfile
 from weaveipam.daemon.kubernetes.services.presence import Presence
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 
@@ -96,7 +96,7 @@ class LinkHealth:
         for device, neighbours in by_device.items():
             own = self._apply_to_link(own, device, neighbours, presence, now)
         # The election does not read these, and would examine all nodes whenever they change.
-        return own._replace(probe_results=own.probe_results._replace(heard=(), unheard=()))
+        return own.with_local(heard=(), unheard=())
 
     def _apply_to_link(
         self,
@@ -106,15 +106,16 @@ class LinkHealth:
         presence: Presence,
         now: float,
     ) -> NodeProfile:
-        state, results = self._links[device], own.probe_results
+        state = self._links[device]
+        results, local = own.probe_results, own.local
         source = ip_address(next(iter(neighbours.values())).source)
         is_reported, is_accused = source in presence.cut_off, source in presence.unresponsive
-        hears_nobody = all(address in results.unheard for address in neighbours)
-        hears = any(address in results.heard for address in neighbours)
+        hears_nobody = all(address in local.unheard for address in neighbours)
+        hears = any(address in local.heard for address in neighbours)
         state.update_verdict(now, is_reported=is_reported, hears=hears, hears_nobody=hears_nobody)
         is_dead = now >= state.dead_at
         has_live_neighbour = any(link.node in presence.live for link in neighbours.values())
-        if hears_nobody and has_live_neighbour and (is_dead or is_accused or device in results.isolated):
+        if hears_nobody and has_live_neighbour and (is_dead or is_accused or device in local.isolated):
             state.faulty_since = min(state.faulty_since, now)
         else:
             state.faulty_since = math.inf
@@ -123,35 +124,35 @@ class LinkHealth:
         state.silent = {
             address
             for address, link in neighbours.items()
-            if link.is_needed and address not in results.heard and not is_dead
+            if link.is_needed and address not in local.heard and not is_dead
             if address in state.silent or address in presence.silent or (is_accused and len(neighbours) == 1)
         }
         if is_dead:
             return _with_dead_link(own, device, neighbours)
-        learned = [key for key in results.unheard if key in state.silent and key not in results.silent]
+        learned = [key for key in local.unheard if key in state.silent and key not in results.silent]
         results = results._replace(
             silent=(*results.silent, *learned),
-            cut_off=(*results.cut_off, *_find_cut_off(neighbours, results, presence)),
+            cut_off=(*results.cut_off, *_find_cut_off(neighbours, local, presence)),
         )
         if now < state.cut_off_until:
             # Take no address until this node's own probes have confirmed or refuted the report.
-            results = results._replace(isolated=(*results.isolated, device))
+            own = own.with_local(isolated=(*local.isolated, device))
         return own._replace(probe_results=results)
 
 
 def _find_cut_off(
-    neighbours: Mapping[Address, WatchedLink], results: ProbeResults, presence: Presence
+    neighbours: Mapping[Address, WatchedLink], local: LocalReport, presence: Presence
 ) -> list[Address]:
     """
     Returns the watched links of live nodes that do not respond, although another neighbour does.
 
     A gateway counts only if that node probes it too, because a network may drop just the probes among nodes.
     """
-    heard = [address for address in neighbours if address in results.heard]
+    heard = [address for address in neighbours if address in local.heard]
     return [
         address
         for address, link in neighbours.items()
-        if link.is_needed and address in results.unheard and link.node in presence.live
+        if link.is_needed and address in local.unheard and link.node in presence.live
         if any(neighbours[other].node or other in presence.gateways_of(link.node) for other in heard)
     ]
 
@@ -168,9 +169,6 @@ def _with_dead_link(own: NodeProfile, device: str, neighbours: Collection[Addres
             link._replace(state="recovering") if (link.name, link.state) == (device, "up") else link
             for link in own.links
         ),
-        probe_results=results._replace(
-            silent=elsewhere(results.silent),
-            quiet=elsewhere(results.quiet),
-            isolated=(*results.isolated, device),
-        ),
+        probe_results=results._replace(silent=elsewhere(results.silent), quiet=elsewhere(results.quiet)),
+        local=own.local._replace(isolated=(*own.local.isolated, device)),
     )

@@ -101,7 +101,7 @@ class Presence:
             name for name in self.absent if name in dead or _has_link(profiles[name], self.quiet)
         )
         """The subset of `absent` that may have lost power. On the others, only weaveipam is unresponsive."""
-        self._is_deaf = bool(lost) and self.own.probe_results.is_deaf
+        self._is_deaf = bool(lost) and self.own.local.is_deaf
         self.has_lost_majority = 2 * len(lost) > len(profiles)
         """Whether more than half of the nodes are not alive, as on the minority side of a partition."""
         self.may_seem_dead = self._is_deaf or self.has_lost_majority
@@ -157,6 +157,6 @@ def with_relevant_conflicts(node: NodeProfile, names: Mapping[str, str]) -> Node
     relevant = {
         address: hardware
         for address, hardware in node.conflicts.items()
-        if hardware in names or address not in node.held
+        if hardware in names or address not in node.local.held
     }
     return node._replace(conflicts=relevant)

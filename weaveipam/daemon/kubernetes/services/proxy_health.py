@@ -70,13 +70,15 @@ class ProxyStatus(NamedTuple):
         layer2, remote = [], []
         for choice, was_here in choices:
             address = ip_address(choice.address)
-            is_broken = address.version in own.unproxied or not self.outdated.isdisjoint(choice.services)
+            is_broken = address.version in own.local.unproxied or not self.outdated.isdisjoint(
+                choice.services
+            )
             if address in own.failures:
                 continue
             if choice.mode == "remote":
                 if is_broken and (self.is_down or not was_here):
                     remote.append(address)
-            elif address not in own.held or (is_broken and self.is_down):
+            elif address not in own.local.held or (is_broken and self.is_down):
                 layer2.append(address)
         room = max(CONFLICTS_MAX - len(own.failures), 0)
         return dict.fromkeys((*layer2[:room], *remote), "its kube-proxy has failed")

@@ -133,7 +133,9 @@ class ServiceHost:
     def _is_relevant(self, event: Entry, links: Container[int]) -> bool:
         kind, *_, payload = event
         if kind not in {RTM_NEWADDR, RTM_DELADDR}:
-            return (device := decode_link(payload)).number in links or not _is_pods(device)
+            device = decode_link(payload)
+            may_be_link = device.is_up and not device.port_of and not _is_pods(device)
+            return may_be_link or device.number in links or device.name == IPVS_DEVICE
         if (entry := decode_address(payload)).is_service:
             return kind == RTM_DELADDR and entry.assigned.interface.ip in self._interfaces.places
         return entry.header.device in links or entry.header.has_neighbours

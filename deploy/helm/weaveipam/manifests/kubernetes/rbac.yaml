@@ -21,6 +21,7 @@ rules:
     resources: [endpointslices]
     verbs: [list]
   # To learn how many daemons to expect, because a new cluster waits for all of them.
+  # Also to tell a rollout from an uninstall, after which the firewall rules for Services expire.
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [weaveipam]

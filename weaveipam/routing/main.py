@@ -185,13 +185,17 @@ class RoutesLoop:
             remove_socket(self._config.socket)
 
     def _expire_rules(self, has_successor: Callable[[], bool]) -> None:
-        self._rules_lock.acquire(timeout=_ROUND_TIMEOUT_S)  # stops the firewall thread
-        try:
-            if has_service_rules() and not has_successor():
-                set_expiry(EXPIRY_S)
-        except IptablesError as error:
-            why = f"{error}. The rules for Services stay until you run `weaveipam routes --remove`"
-            self._log(Report.warning("firewall-incomplete", why=why))
+        problem = "iptables does not respond"
+        if self._rules_lock.acquire(timeout=_ROUND_TIMEOUT_S):  # stops the firewall thread
+            try:
+                if has_service_rules() and not has_successor():
+                    set_expiry(EXPIRY_S)
+            except IptablesError as error:
+                problem = str(error)
+            else:
+                return
+        why = f"{problem}. Any rules for Services stay until you run `weaveipam routes --remove`"
+        self._log(Report.warning("firewall-incomplete", why=why))
 
     def _serve(self) -> None:
         """Opens the socket on which the daemon requests findings. Routing works even if this fails."""
@@ -311,8 +315,6 @@ class RoutesLoop:
             forward_accept=self._config.forward_accept,
             log=self._log,
         )
-        with self._rules_lock, suppress(OSError, IptablesError):  # the first change of a chain does this too
-            set_expiry(None)
         while True:
             self._rules_due.clear()
             with self._rules_lock, self._rule_rounds.track_round():

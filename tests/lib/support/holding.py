@@ -104,6 +104,7 @@ class Node:
 
     def _settle(self, elect: Callable[[], Sequence[Choice]] | None, now: float) -> None:
         announcer = self.announcer
+        self.host.forward_changes(announcer)
         while announcer.wake_at <= now:
             for packet in self.sockets.receive():
                 announcer.hear(*packet, now)
@@ -118,8 +119,7 @@ class Node:
                     announcer.note_response(response, now)
                 else:
                     announcer.note_report_error(1, now)
-            if self.host.has_changed(announcer.host.links):
-                announcer.note_change()
+            self.host.forward_changes(announcer)
 
     def _perform(self, action: messages.Action, now: float) -> None:
         match action:

@@ -85,7 +85,7 @@ class VirtualHost:
         """Changes the interface, which the kernel reports."""
         self.device = self.device._replace(**attributes)
         if self.announcer:
-            self.announcer.note_change()
+            self.announcer.note_change(affects_probes="hardware" in attributes)
 
     def flush(self) -> None:
         """Deletes the Service addresses, as another program can. The kernel reports no change of nftables."""

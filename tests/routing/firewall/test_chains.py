@@ -26,7 +26,7 @@ from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from simulations.testbeds.waiting import wait_until
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.firewall.chains import SERVICE_TREES, Pods
-from weaveipam.routing.firewall.expiry import EXPIRY_S, set_expiry
+from weaveipam.routing.firewall.expiry import EXPIRY_S, has_service_rules, set_expiry
 from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs, remove_rules
 from weaveipam.routing.kernel.iptables import VARIANTS, Iptables
 from weaveipam.routing.model import Port
@@ -317,10 +317,11 @@ def test_host_port_exemptions_follow_the_services(network: Network) -> None:
 
 @pytest.mark.parametrize("address", ["172.30.0.200", "fd30::200"])
 def test_the_rules_for_services_expire(network: Network, address: str) -> None:
-    """The rules apply until their expiry, and again unchanged once a new process has cancelled it."""
+    """The rules apply until their expiry, and again unchanged once a new process has replaced them."""
     one, key = network.one, ip_address(address)
     ip(one, f"addr add {address} dev eth0" + (" nodad" if ":" in address else ""))
-    keep(one, NEEDS._replace(services={key: [OPEN]}, moved={key + 1: key - 1}, unserved=[key + 2]))
+    needs = NEEDS._replace(services={key: [OPEN]}, moved={key + 1: key - 1}, unserved=[key + 2])
+    keep(one, needs)
 
     def listing() -> list[str]:
         return re.findall(r"^-A .*", within(one, lambda: network.iptables.save(key.version)), re.MULTILINE)
@@ -332,10 +333,12 @@ def test_the_rules_for_services_expire(network: Network, address: str) -> None:
         rule.split()[1] for rule in listing() if rule not in before
     }
 
+    keep(one, needs)
     within(one, lambda: set_expiry(1))
     wait_until(lambda: reached(network.two, one, address) == ALL)
 
-    within(one, lambda: set_expiry(None))
+    assert not within(one, has_service_rules)
+    keep(one, needs)
     assert before == listing()
     assert EXPIRY_S > LIFETIME_S
 

@@ -56,6 +56,7 @@ def test_a_slow_request_delays_no_probe(slow: type) -> None:
     segment.add_service("new", "a")
     segment.run(10)
     host.counts.clear()
+    host.change_device(mtu=9000)
 
     segment.run(20)
 

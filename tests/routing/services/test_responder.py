@@ -298,6 +298,11 @@ def test_a_saved_ruleset_loads_and_is_repaired(node: Node) -> None:
     assert node.read_profile().local.held
     assert "write reg 2" in run(node.namespace, *listing)
 
+    node.reconcile()
+    run(node.namespace, "nft", saved)
+    assert not node.read_profile().local.held
+    assert not run(node.namespace, "nft", "list ruleset")
+
 
 @both_families
 @both_responders

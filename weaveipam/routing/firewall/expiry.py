@@ -3,13 +3,12 @@ Lets the iptables rules for Services expire after weaveipam has been uninstalled
 
 They cannot be removed immediately, because the host holds its addresses until their lease ends. The timer is
 an entry of the match `recent`, which kube-proxy needs too, so this works without nftables and ipsets. The
-first packet starts it.
+first packet starts it. A new process replaces these chains, and so the timer, once it knows the Services.
 """
 
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
@@ -25,32 +24,30 @@ _NO_BITS = {4: IPv4Address(0), 6: IPv6Address(0)}
 
 
 def has_service_rules() -> bool:
-    """Returns whether the host has any iptables rule for Services."""
+    """Returns whether the host has iptables rules for Services that do not expire."""
     return any(_service_chains())
 
 
-def set_expiry(seconds: int | None) -> None:
-    """Makes the rules stop matching after a while or, with None, never. Raises IptablesError on failure."""
-    for iptables, version, chains, listing in _service_chains():
+def set_expiry(seconds: int) -> None:
+    """Makes the rules stop matching after a while. Raises IptablesError on failure."""
+    for iptables, version, chains in _service_chains():
         # The mask maps all packets to one entry.
         timer = f"-m recent --name {_TIMER}{version} --mask {_NO_BITS[version]}"
-        old = [line.replace("-A", "-D", 1) for line in listing if _TIMER in line]
-        new = [f"{timer} ! --rcheck {timer} --set", f"{timer} ! --rcheck --seconds {seconds} -j RETURN"]
-        added = [f"-I {chain} {rule}" for chain in chains for rule in reversed(new) if seconds]
-        if not (old or added):
-            continue
-        iptables.restore(version, "\n".join(["*mangle", *old, *added, "COMMIT", ""]))
+        is_running = f"--rcheck --seconds {seconds}"
+        rules = f"{timer} ! --rcheck {timer} --set", f"{timer} ! {is_running} -j RETURN"
+        lines = (f"-I {chain} {rule}" for chain in chains for rule in reversed(rules))
+        iptables.restore(version, "\n".join(["*mangle", *lines, "COMMIT", ""]))
         # These rules are in another program's chain, so each tests the timer itself.
-        condition = f" {timer} --rcheck --seconds {seconds}" if seconds else ""
         present = (it.partition(" ")[2] for it in inlined_rules(iptables, version, HOST_PORTS).values())
-        if rules := tuple(re.sub(r"( -m recent .*)? -j", f"{condition} -j", rule) for rule in present):
-            install_inlined(iptables, Chain(version, HOST_PORTS, rules))
+        if inlined := tuple(rule.replace(" -j ", f" {timer} {is_running} -j ") for rule in present):
+            install_inlined(iptables, Chain(version, HOST_PORTS, inlined))
 
 
-def _service_chains() -> Iterator[tuple[Iptables, int, list[str], list[str]]]:
-    """Yields each variant and IP version that has chains for Services, with those and the table's listing."""
+def _service_chains() -> Iterator[tuple[Iptables, int, list[str]]]:
+    """Yields each variant and IP version that has chains for Services without a timer, with those chains."""
     for iptables, version in itertools.product(in_use(), PROGRAMS):
         with suppress(IptablesError):  # a host without iptables has no rules
-            listing = (iptables.run(version, ["-t", "mangle", "-S"]) or "").splitlines()
-            if chains := [name for name in SERVICE_TREES if f"-N {name}" in listing]:
-                yield iptables, version, chains, listing
+            listing = iptables.run(version, ["-t", "mangle", "-S"]) or ""
+            present = (name for name in SERVICE_TREES if f"-N {name}\n" in listing)
+            if chains := [name for name in present if f"-A {name} -m recent" not in listing]:
+                yield iptables, version, chains

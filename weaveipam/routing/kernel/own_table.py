@@ -126,12 +126,14 @@ class OwnTable:
     def remove(self) -> bool:
         """Deletes the table, and returns whether it existed."""
         self._definition = None
-        with suppress(OSError), Connection() as connection:
-            # Look first, because a failed transaction blocks those of other programs for milliseconds.
-            connection.get(TABLES, self._family, table=self.name)
+        try:  # look first, because a failed transaction blocks those of other programs for milliseconds
+            with Connection() as connection:
+                connection.get(TABLES, self._family, table=self.name)
+        except OSError:
+            return False
+        with Connection() as connection:
             connection.commit([TABLES.delete(self._family, table=self.name)])
-            return True
-        return False
+        return True
 
     def read(self) -> tuple[set[Element], float]:
         """Returns the kernel's elements, and the seconds until the lease expires. Empty without a table."""

@@ -11,6 +11,7 @@ import errno
 import math
 import socket
 from collections.abc import Mapping
+from contextlib import suppress
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.kernel.iptables import IptablesError, rules_generation
@@ -50,7 +51,7 @@ class TunnelTracking:
     def reconcile(self, tunnel: TunnelPlan | None, now: float) -> None:
         """Installs, renews or removes the exemption. `tunnel` is None if the host has no tunnel."""
         if tunnel is None:
-            self._table.remove()
+            self._remove()
             return
         try:
             why = self._why_tracked(tunnel)
@@ -63,8 +64,12 @@ class TunnelTracking:
         if why is None:
             self._log.update("tracking", Report.info("tunnel-untracked", port=tunnel.port))
         else:
-            self._table.remove()
+            self._remove()
             self._log.update("tracking", Report.info("tunnel-tracked", why=why))
+
+    def _remove(self) -> None:
+        with suppress(OSError):  # the next call tries again
+            self._table.remove()
 
     def _why_tracked(self, tunnel: TunnelPlan) -> str | None:
         if self._mode != "auto":

@@ -76,16 +76,20 @@ class Announcer:
         """When `step` is due. Any input can change this."""
         if self._actions:
             return -math.inf
-        packets_at = math.inf if self._kernel.is_outdated else min(self._nodes.due_at, self._arp.due_at)
-        return packets_at if self._kernel.is_busy else min(packets_at, self._read_at, self._reconcile_at)
+        packets_at = (
+            math.inf if self._kernel.reads_before_probes else min(self._nodes.due_at, self._arp.due_at)
+        )
+        return packets_at if self._kernel.busy_with else min(packets_at, self._read_at, self._reconcile_at)
 
-    def note_change(self) -> None:
-        """Notes that the kernel has reported a change that this process has not made."""
-        self._kernel.is_outdated = self._kernel.is_notified = True
+    def note_change(self, *, affects_probes: bool = False) -> None:
+        """Notes a foreign change in the kernel. It affects probes if a link loses a MAC or IP address."""
+        self._kernel.is_notified = True
+        if affects_probes:
+            self._kernel.reads_before_probes = 2 if self._kernel.busy_with is ReadHost else 1
 
     def note_facts(self, facts: HostFacts, now: float) -> None:
         """Takes the result of `ReadHost`."""
-        self._kernel = _KernelSchedule(now, is_notified=self._kernel.is_notified, has_new_facts=True)
+        self._kernel.end_read(now)
         before = {(index, link.hardware) for index, link in self.host.links.items()}
         has_changed = self.host.update(facts, now)
         if self.holdings.inherited is None:
@@ -112,7 +116,7 @@ class Announcer:
 
     def note_held(self, request: Hold, result: Held, now: float) -> None:
         """Takes the result of a `Hold`."""
-        self._kernel.is_busy = False
+        self._kernel.busy_with = None
         before = {address: self.holdings[address] for address in result.places}
         self.holdings.record(result.places)
         if not request.is_repair:
@@ -177,12 +181,13 @@ class Announcer:
     def step(self, now: float) -> list[Action]:
         """Returns the actions that are due, in the order in which to start them."""
         kernel = self._kernel
-        if not kernel.is_outdated:
+        if not kernel.reads_before_probes:
             self._send_packets(now)
-        if not kernel.is_busy and now >= self._read_at and not kernel.has_new_facts:
+        if not kernel.busy_with and now >= self._read_at and not kernel.has_new_facts:
             self._actions.append(ReadHost(reads_routes=kernel.is_notified or now >= self.host.routes_due_at))
-            self._kernel = _KernelSchedule(is_busy=True, is_outdated=kernel.is_notified)
-        elif not kernel.is_busy and (now >= self._reconcile_at or kernel.has_new_facts):
+            kernel.busy_with = ReadHost
+            kernel.is_notified = False
+        elif not kernel.busy_with and (now >= self._reconcile_at or kernel.has_new_facts):
             kernel.has_new_facts = False
             self._reconcile_at = self._reconcile(now)
         if (
@@ -228,6 +233,8 @@ class Announcer:
             self._actions += self._nodes.step(now)
             if before != (self._nodes.results, self._nodes.local):
                 self._reconcile_at = now
+            if {*self._nodes.results.quiet}.difference(before[0].quiet):
+                self._kernel.read_at = -math.inf  # the kernel can report a loss of carrier later than that
         for announcement in self._arp.take_due(now):
             if self._config.gratuitous and self.host.can_send(announcement.device):
                 self._actions.append(announcement)
@@ -263,7 +270,7 @@ class Announcer:
         return plan.due_at
 
     def _hold(self, request: Hold) -> None:
-        self._kernel.is_busy = True
+        self._kernel.busy_with = Hold
         self._actions.append(request)
 
     def _reconsider(self, addresses: Collection[Address]) -> None:
@@ -292,14 +299,20 @@ class _KernelSchedule:
 
     read_at: float = -math.inf
     paused_until: float = -math.inf
-    is_busy: bool = False
-    """Whether a `ReadHost` or `Hold` is outstanding."""
+    busy_with: type[ReadHost | Hold] | None = None
+    """The kind of the outstanding request."""
     is_notified: bool = False
     """Whether the kernel has reported a change since the last read began."""
-    is_outdated: bool = False
-    """Whether probes must wait for a read, because they could carry an address that the host has lost."""
+    reads_before_probes: int = 0
+    """The reads for which probes wait, so that they do not carry an address that the host has lost."""
     has_new_facts: bool = False
     """Whether to reconcile before the next read, so that constant changes cannot prevent renewals."""
+
+    def end_read(self, now: float) -> None:
+        self.read_at = now
+        self.busy_with = None
+        self.reads_before_probes = max(0, self.reads_before_probes - 1)
+        self.has_new_facts = True
 
 
 def _withdrawal(address: Address, place: Place, choice: Choice | None) -> Report:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address
 from typing import Protocol
@@ -19,10 +19,11 @@ from weaveipam.routing.kernel.addresses import (
     read_addresses,
 )
 from weaveipam.routing.kernel.links import decode_link, read_links
-from weaveipam.routing.kernel.netlink import Entry, Netlink, Subscription
+from weaveipam.routing.kernel.netlink import Netlink, Subscription
 from weaveipam.routing.kernel.routes import RTN_UNICAST, RTPROT_KERNEL, RouteHeader, default_hops, dump_routes
 from weaveipam.routing.kernel.sysctls import device_sysctl
 from weaveipam.routing.model import IPVS_DEVICE, Address, DeviceState
+from weaveipam.routing.services.announcer import Announcer
 from weaveipam.routing.services.driver.interface_holder import InterfaceHolder
 from weaveipam.routing.services.driver.responder import Responder
 from weaveipam.routing.services.interfaces import POD_INTERFACE_PREFIXES
@@ -55,7 +56,7 @@ class Holder(Protocol):
 
 
 class ServiceHost:
-    """This host's kernel. Only `has_changed` may be called while another method runs."""
+    """This host's kernel. Only `forward_changes` may be called while another method runs."""
 
     def __init__(self, config: RoutesConfig, netlink: Netlink) -> None:
         self._config = config
@@ -71,9 +72,28 @@ class ServiceHost:
         with suppress(OSError), socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0):
             self._can_probe = True
 
-    def has_changed(self, links: Container[int]) -> bool:
-        """Consumes `events`, and returns whether any concerns these links, a new link, or our addresses."""
-        return any([event is None or self._is_relevant(event, links) for event in self.events.drain()])  # noqa: C419 - drains all
+    def forward_changes(self, announcer: Announcer) -> None:
+        """Consumes `events`, and passes on those about the announcer's links and addresses, or a new link."""
+        links = announcer.host.links
+        for event in self.events.drain():
+            match event:
+                case None:
+                    announcer.note_change()
+                case (kind, _, _, _, payload) if kind in {RTM_NEWADDR, RTM_DELADDR}:
+                    (interface, index), is_service, header, _ = decode_address(payload)
+                    is_deleted = kind == RTM_DELADDR
+                    if is_service and is_deleted and interface.ip in self._interfaces.places:
+                        announcer.note_change()
+                    elif not is_service and (index in links or header.has_neighbours):
+                        announcer.note_change(affects_probes=is_deleted and header.has_neighbours)
+                case (_, _, _, _, payload):
+                    device = decode_link(payload)
+                    if link := links.get(device.number):
+                        announcer.note_change(affects_probes=link.hardware != device.hardware)
+                    elif device.name == IPVS_DEVICE or (
+                        device.is_up and not (device.port_of or _is_pods(device))
+                    ):
+                        announcer.note_change()
 
     def read(self, request: ReadHost) -> HostFacts:
         devices = read_links(self._netlink)
@@ -129,16 +149,6 @@ class ServiceHost:
             (device, it.prefix) for it in routes for device, via in it.hops if it.prefix.prefixlen and not via
         ]
         return LinkRoutes(default_hops(routes), on_link)
-
-    def _is_relevant(self, event: Entry, links: Container[int]) -> bool:
-        kind, *_, payload = event
-        if kind not in {RTM_NEWADDR, RTM_DELADDR}:
-            device = decode_link(payload)
-            may_be_link = device.is_up and not device.port_of and not _is_pods(device)
-            return may_be_link or device.number in links or device.name == IPVS_DEVICE
-        if (entry := decode_address(payload)).is_service:
-            return kind == RTM_DELADDR and entry.assigned.interface.ip in self._interfaces.places
-        return entry.header.device in links or entry.header.has_neighbours
 
 
 def _is_pods(device: DeviceState) -> bool:

@@ -103,8 +103,7 @@ class AnnouncerLoop:
             sources: list[Any] = [self._wakeup, host.events, *self._sockets.urgent]
             if self._wakeup in select.select(sources, [], [], wait_s)[0]:
                 os.eventfd_read(self._wakeup)
-            if host.has_changed(self._announcer.host.links):
-                self._announcer.note_change()
+            host.forward_changes(self._announcer)
             self._step(host)
 
     def _step(self, host: ServiceHost) -> None:

@@ -54,6 +54,8 @@ class Responder:
         elif self._layout:
             self.places = {}
             self._layout = _UNKNOWN
+        else:
+            self._remove()  # a saved ruleset may have been loaded
         return 0
 
     def update(self, wanted: Mapping[Address, Places], request: Hold) -> dict[Address, str]:
@@ -91,7 +93,7 @@ class Responder:
             self._record({address: frozenset(places)})
         if self.places:
             self._layout = _UNKNOWN
-        elif elements or OwnTable(INET, rules.TABLE).read()[0]:
+        else:
             self._remove()
         return lease_s
 
@@ -144,9 +146,10 @@ class Responder:
         set_groups(self._netlink, devices)
 
     def _remove(self) -> None:
-        for part in reversed(self._parts):
-            part.remove()
         self._layout = None
+        for part in reversed(self._parts):
+            with suppress(OSError):  # each `read` tries again
+                part.remove()
         set_groups(self._netlink, {})
 
 

@@ -192,6 +192,7 @@ def announce_addresses(name: str, addresses: Iterable[Address]) -> None:
         OSError: the process lacks the NET_RAW capability, or the device is down.
     """
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as link:
+        link.settimeout(0.2)  # a stalled transmit queue must not stop the announcer
         link.bind((name, 0))
         *_, kind, hardware = link.getsockname()
         if kind != packets.ETHERNET:

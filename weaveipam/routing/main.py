@@ -141,7 +141,7 @@ class RoutesLoop:
         self._ended = True
         self.wake()
 
-    def run(self, has_successor: Callable[[], bool] = bool) -> None:
+    def run(self, has_successor: Callable[[], bool] = lambda: False) -> None:
         """
         Maintains the routes until `end` is called.
 

@@ -1,5 +1,5 @@
 """
-Builds the rules of weaveipam's iptables chains, which `firewall` installs. This module performs no I/O.
+Builds the rules of weaveipam's iptables chains, which `reconciler` installs. This module performs no I/O.
 
 Rules that close ports are in the `mangle` table, so that another program's rules in `filter` cannot accept
 the packets first.

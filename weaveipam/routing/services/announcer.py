@@ -104,9 +104,8 @@ class Announcer:
             self._actions += self._rules.update_own()
             # Routers cache the previous MAC address for hours.
             links = self.host.links.items()
-            self._arp.repeat_on(
-                {link.name for index, link in links if (index, link.hardware) not in before}, now
-            )
+            changed = {link.name for index, link in links if (index, link.hardware) not in before}
+            self._arp.repeat_on(changed, now)
         if self.session.response.checks_proxy_rules:
             self._actions.append(ReadProxyRules())
         else:
@@ -173,9 +172,9 @@ class Announcer:
         """Takes a packet in which the host with the MAC address `hardware` claims an address."""
         if channel.kind != "addresses":
             self._nodes.hear(channel, address)
-        elif hardware not in self.host.hardware and self._planner.watch.hear(
-            channel.device, address, hardware, now
-        ):
+            return
+        is_foreign = hardware not in self.host.hardware
+        if is_foreign and self._planner.watch.hear(channel.device, address, hardware, now):
             self._reconcile_at = now
 
     def step(self, now: float) -> list[Action]:
@@ -190,9 +189,8 @@ class Announcer:
         elif not kernel.busy_with and (now >= self._reconcile_at or kernel.has_new_facts):
             kernel.has_new_facts = False
             self._reconcile_at = self._reconcile(now)
-        if (
-            listening := Listen(dict.fromkeys(self._nodes.channels) | self._planner.watch.channels)
-        ) != self._listening:
+        listening = Listen(dict.fromkeys(self._nodes.channels) | self._planner.watch.channels)
+        if listening != self._listening:
             self._listening = listening
             self._actions.insert(0, listening)
         actions, self._actions = self._actions, []
@@ -234,18 +232,21 @@ class Announcer:
             if before != (self._nodes.results, self._nodes.local):
                 self._reconcile_at = now
             if {*self._nodes.results.quiet}.difference(before[0].quiet):
-                self._kernel.read_at = -math.inf  # the kernel can report a loss of carrier later than that
+                self._kernel.read_at = (
+                    -math.inf
+                )  # the cause may be an unreported loss of carrier
         for announcement in self._arp.take_due(now):
             if self._config.gratuitous and self.host.can_send(announcement.device):
                 self._actions.append(announcement)
 
     def _reconcile(self, now: float) -> float:
         """Sends a report, or else applies the daemon's choices. Returns when to do that again."""
-        session, holdings, profile = self.session, self.holdings, self.profile()
+        session = self.session
         if session.is_waiting or now < self._kernel.paused_until:
             return math.inf
+        profile = self.profile()
         if not session.use_response(profile, now):
-            self._actions.append(session.report(profile, holdings.texts.values(), now))
+            self._actions.append(session.report(profile, self.holdings.texts.values(), now))
             return math.inf
         due_at = self._apply_choices(now) if session.response.known else math.inf
         return now if session.is_outdated or profile != self.profile() else due_at

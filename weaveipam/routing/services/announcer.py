@@ -232,9 +232,7 @@ class Announcer:
             if before != (self._nodes.results, self._nodes.local):
                 self._reconcile_at = now
             if {*self._nodes.results.quiet}.difference(before[0].quiet):
-                self._kernel.read_at = (
-                    -math.inf
-                )  # the cause may be an unreported loss of carrier
+                self._kernel.read_at = -math.inf  # the cause may be an unreported loss of carrier
         for announcement in self._arp.take_due(now):
             if self._config.gratuitous and self.host.can_send(announcement.device):
                 self._actions.append(announcement)

@@ -82,7 +82,8 @@ class ServiceHost:
                 case (kind, _, _, _, payload) if kind in {RTM_NEWADDR, RTM_DELADDR}:
                     (interface, index), is_service, header, _ = decode_address(payload)
                     is_deleted = kind == RTM_DELADDR
-                    if is_service and is_deleted and interface.ip in self._interfaces.places:
+                    ours = self._interfaces.places if is_service else self._interfaces.ipvs.recent
+                    if is_deleted and interface.ip in ours:
                         announcer.note_change()
                     elif not is_service and (index in links or header.has_neighbours):
                         announcer.note_change(affects_probes=is_deleted and header.has_neighbours)

@@ -26,7 +26,7 @@ from weaveipam.routing.kernel.addresses import (
 from weaveipam.routing.kernel.links import NO_ARP, change_link, delete_link, read_link, read_links
 from weaveipam.routing.kernel.netlink import Netlink, Request, encode_change
 from weaveipam.routing.model import IPVS_DEVICE, Address, DeviceAddress, Interface, Prefix
-from weaveipam.routing.services.driver.ipvs import return_to_ipvs
+from weaveipam.routing.services.driver.ipvs import IpvsReturns
 from weaveipam.routing.services.messages import NOWHERE, SKIPPED_DEVICE, Hold, Place, Places
 
 _ALIAS = "addresses of Services, by weaveipam"
@@ -40,6 +40,7 @@ class InterfaceHolder:
         self._netlink = netlink
         self._dummies = service_device, SKIPPED_DEVICE
         self._indices: dict[str, int] = {}
+        self.ipvs = IpvsReturns(netlink)
         self.places: dict[Address, Places] = {}
 
     def read(self, names: Mapping[int, str], entries: Sequence[AddressEntry]) -> float:
@@ -54,6 +55,8 @@ class InterfaceHolder:
             )
             places[interface.ip] = places.get(interface.ip, NOWHERE) | {place}
         self.places = places
+        if device := self._indices.get(IPVS_DEVICE):
+            self.ipvs.repeat(device, places)
         lease_s = max((entry.left_s for entry in held), default=0)
         if self._misordered(entries):
             while ahead := self._misordered(read_addresses(self._netlink)):
@@ -71,10 +74,8 @@ class InterfaceHolder:
         errors = self._add(wanted, request.lease_s)
         for address in errors:
             del self.places[address]
-        if IPVS_DEVICE in self._indices and (
-            gone := [it for it in request.proxied if wanted.get(it) == NOWHERE]
-        ):
-            return_to_ipvs(self._netlink, self._indices[IPVS_DEVICE], gone)
+        if device := self._indices.get(IPVS_DEVICE):
+            self.ipvs.add(device, [it for it in request.proxied if wanted.get(it) == NOWHERE])
         return errors
 
     def renew(self, lease_s: float) -> None:

@@ -9,7 +9,8 @@ then, the connections that are handed over would stall, as would an address that
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+import time
+from collections.abc import Collection, Container
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface
 from pathlib import Path
@@ -22,15 +23,37 @@ from weaveipam.routing.model import Address, DeviceAddress
 
 _TABLE = Path("/proc/thread-self/net/ip_vs")
 _VIRTUAL_SERVER = re.compile(r"^(?:TCP|UDP|SCTP) +\[?([0-9A-Fa-f:]+)\]?:[0-9A-F]{4} ", re.MULTILINE)
+_SYNC_S = 60.0
+"""The longest that a synchronization of kube-proxy is expected to take."""
 
 
-def return_to_ipvs(netlink: Netlink, device: int, addresses: Iterable[Address]) -> None:
-    """Adds the addresses that have a virtual server to the device. kube-proxy manages them from then on."""
-    with suppress(FileNotFoundError):  # the device is left over, and IPVS is not loaded
-        served = virtual_addresses(_TABLE.read_text()).intersection(addresses)
-        netlink.change(
-            [address_request(RTM_NEWADDR, DeviceAddress(ip_interface(it), device)) for it in served]
-        )
+class IpvsReturns:
+    """
+    The addresses that have recently been returned.
+
+    A synchronization that began while an address was on its interface can remove it from the device again.
+    """
+
+    def __init__(self, netlink: Netlink) -> None:
+        self._netlink = netlink
+        self.recent: dict[Address, float] = {}
+
+    def add(self, device: int, addresses: Collection[Address]) -> None:
+        """Returns addresses to the device. kube-proxy manages them from then on."""
+        self.recent |= dict.fromkeys(addresses, time.monotonic() + _SYNC_S)
+        self._bind(device, addresses)
+
+    def repeat(self, device: int, on_interfaces: Container[Address]) -> None:
+        """Returns the recent addresses again, unless they are back on an interface."""
+        now = time.monotonic()
+        self.recent = {key: at for key, at in self.recent.items() if now < at and key not in on_interfaces}
+        self._bind(device, self.recent)
+
+    def _bind(self, device: int, addresses: Collection[Address]) -> None:
+        with suppress(FileNotFoundError):  # the device is left over, and IPVS is not loaded
+            served = virtual_addresses(_TABLE.read_text()).intersection(addresses) if addresses else ()
+            assigned = (DeviceAddress(ip_interface(address), device) for address in served)
+            self._netlink.change([address_request(RTM_NEWADDR, it) for it in assigned])
 
 
 def virtual_addresses(table: str) -> set[Address]:

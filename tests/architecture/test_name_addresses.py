@@ -17,7 +17,7 @@ MAY_KNOW = {
     "weaveipam/integrations/nephio/names.py": "each network instance has a pool for names of its own",
     "weaveipam/integrations/netbox/entries.py": "keeps addresses that only number entries out of NetBox",
     "weaveipam/integrations/netbox/staging.py": "stages records in the same prefix, unrelated to names",
-    "weaveipam/routing/services/multicast.py": "has proxy entries in the same prefix, unrelated to names",
+    "weaveipam/routing/services/driver/multicast.py": "has unrelated proxy entries in the same prefix",
 }
 
 pytestmark = pytest.mark.sources

@@ -133,7 +133,6 @@ async def start_kubernetes(
         services.note_revision()
         ledger.wake()
 
-    audit = AddressAudit(client, ask).run
     return KubernetesParts(
         pods,
         services.poll,
@@ -141,7 +140,7 @@ async def start_kubernetes(
         tasks,
         checker.find,
         note_revision,
-        audit,
+        AddressAudit(client, ask).run,
         checker.find_restarting,
         partial(preview, client, services.read_view),
         services.hand_over,

@@ -112,3 +112,14 @@ def test_a_node_that_responds_in_process_hands_over_before_it_exits() -> None:
 
     assert [("b", "takes"), ("a", "drops")] == [change[1:3] for change in segment.changes]
     assert "10.0.0.1" == segment.entry("b", "a")["previous"]
+
+
+def test_a_returning_gateway_learns_of_a_move() -> None:
+    """An address that has moved while no node could reach the gateway is announced to it afterwards."""
+    segment = Segment("abc")
+    segment.drain("a", "b")
+    segment.cut("abc", 100)
+
+    segment.run(5)
+
+    segment.assert_calm()

@@ -227,12 +227,14 @@ class Announcer:
 
     def _send_packets(self, now: float) -> None:
         if now >= self._nodes.due_at:
-            before = self._nodes.results, self._nodes.local
+            results, local = self._nodes.results, self._nodes.local
             self._actions += self._nodes.step(now)
-            if before != (self._nodes.results, self._nodes.local):
+            if (results, local) != (self._nodes.results, self._nodes.local):
                 self._reconcile_at = now
-            if {*self._nodes.results.quiet}.difference(before[0].quiet):
+            if {*self._nodes.results.quiet}.difference(results.quiet):
                 self._kernel.read_at = -math.inf  # the cause may be an unreported loss of carrier
+            if local.has_lost_gateway and not self._nodes.local.has_lost_gateway:  # it may have missed a move
+                self._arp.repeat(self._arp.places, now)
         for announcement in self._arp.take_due(now):
             if self._config.gratuitous and self.host.can_send(announcement.device):
                 self._actions.append(announcement)

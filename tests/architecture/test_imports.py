@@ -59,6 +59,9 @@ def test_rules_hold(copy: Path) -> None:
             "routes process",
             id="kernel-knows-check",
         ),
+        pytest.param(
+            "weaveipam/routing/services/claims.py", "import time", "the announcer", id="clock-in-announcer"
+        ),
         pytest.param("ring/helpers.py", "", "modules of ring", id="stray-module-in-ring"),
         pytest.param("ring/address.py", "import time", "never reach the world", id="clock-in-pure"),
         pytest.param(

@@ -73,7 +73,7 @@ class OwnTable:
         self._family = family
         self.name = name
         self._definition: Definition | None = None
-        """What this object has installed, or None unless the kernel is believed to have that."""
+        """The installed definition, or None if the table is missing or another program has changed it."""
         self._elements: set[Element] = set()
         self._fingerprint: object = None
         self._generation: int | None = None

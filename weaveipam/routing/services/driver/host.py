@@ -120,7 +120,7 @@ class ServiceHost:
         )
 
     def hold(self, request: Hold) -> Held:
-        """An address whose mode changes gets its new place first, and keeps the old one if that fails."""
+        """Applies a request. An address keeps the place of its old mode until it has that of the new one."""
         errors: dict[Address, str] = {}
         removals = {}
         for holder, modes in self._holders.items():

@@ -16,7 +16,7 @@ from simulations.testbeds.installation import ACCOUNT, NAMESPACE
 from support.api_servers import empty_api_server
 from weaveipam.client.documents import is_outage
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, read_snapshot
+from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, read_snapshot
 from weaveipam.kube.client import NODES, PODS, Client
 from weaveipam.kube.service_status import SERVICES, Announced
 

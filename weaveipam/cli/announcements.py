@@ -33,4 +33,6 @@ def announcements(*, preview: bool) -> None:
         facts["fallback"] = (
             f"weaveipam routes, not the kernel, responds for layer2 addresses on {', '.join(nodes)}"
         )
+    if unfit := document.get("unfit"):
+        facts["unfit"] = ". ".join(dict.fromkeys(f"{it['node']} {it['why']}" for it in unfit))
     emit(document, Table(COLUMNS, document["addresses"]), facts=facts or None)

@@ -149,7 +149,11 @@ class Inspector:
         """Runs inspections until cancelled. Reports include `extra_findings`, and omit the `acknowledged`."""
 
         def complete(network: NodeNetwork) -> NodeNetwork:
-            found = (*network.findings, *extra_findings())
+            known = {(it.kind, it.subject) for it in network.findings}
+            found = (
+                *network.findings,
+                *(it for it in extra_findings() if (it.kind, it.subject) not in known),
+            )
             kept = (it for it in found if not is_acknowledged(acknowledged(), it.kind, it.subject))
             return replace(network, findings=tuple(kept))
 

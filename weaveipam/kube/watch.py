@@ -95,6 +95,7 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
     fields: str = "",
     keep: Keep = lambda item: item,
     failed: Callable[[ApiError | ConfigError], None] = lambda _: None,
+    recovered: Callable[[], None] = lambda: None,
     may_lag: bool = False,
     version: str = ANY_VERSION,
 ) -> AsyncGenerator[Changes, None]:
@@ -111,7 +112,8 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
         labels: A label selector.
         fields: A field selector.
         keep: Strips unneeded fields from each object.
-        failed: Called with each error. The objects may be stale from then until the next yield.
+        failed: Called with each error. The objects may be stale from then until `recovered` is called.
+        recovered: Called whenever a watch is about to start from a version that the server has.
         may_lag: Whether lists may come from the server's cache, which they should if every node requests
             them. The first list can then be stale. Later lists are never older than the changes that were
             already yielded, unless the server was restored from a backup.
@@ -135,6 +137,7 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
                 )
                 version, is_listed = listing.version, True
                 yield Changes(listing.items, version=version)
+            recovered()
             query = {"labelSelector": labels, "fieldSelector": fields, "resourceVersion": version}
             duration_s = int(WATCH_S * random.uniform(0.5, 1))
             is_interrupted, ends_at = True, time.monotonic() + duration_s

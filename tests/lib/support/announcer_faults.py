@@ -14,11 +14,15 @@ from concurrent.futures import ProcessPoolExecutor
 from random import Random
 
 from support.failover import Segment
-from weaveipam.core.protocol.node_profile import HANDOVER_S
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED
+from weaveipam.core.protocol.node_profile import HANDOVER_S, Address
 from weaveipam.routing.services import messages
+from weaveipam.routing.services.filter_watch import MEMORY_S
 
 ROUNDS = 3
 CALM_S = 45.0
+VERDICT_S = 60.0
+"""Seconds within which a fault must be reported, and broken addresses must have moved."""
 
 
 class Faults:
@@ -102,13 +106,37 @@ class Faults:
         self._host.delays = usual
 
     def scaling(self) -> Iterator[float]:
-        self._segment.endpoints = dict.fromkeys(self._segment.names, self._some)
+        self._segment.endpoints = dict.fromkeys(self._segment.endpoints, self._some)
         yield self._short_s
 
     def drain(self) -> Iterator[float]:
         self._segment.drain(self._name, self._some[0])
         yield 10
         self._segment.cordoned.discard(self._name)
+
+    def dead_proxy(self) -> Iterator[float]:
+        self._segment.proxies[self._name] = "closed"
+        yield self._long_s
+        self._segment.proxies[self._name] = "healthy"
+
+    def outdated_proxy(self) -> Iterator[float]:
+        for service in self._segment.addresses:
+            self._segment.change(service, backends=self._segment.elections)
+        return self.dead_proxy()
+
+    def lost_rules(self) -> Iterator[float]:
+        return self._join(self._segment.flushed, self._long_s)
+
+    def lost_default_route(self) -> Iterator[float]:
+        self._host.set_default_route(exists=False)
+        yield self._long_s
+        self._host.set_default_route(exists=True)
+
+    def lost_api_server(self) -> Iterator[float]:
+        return self._join(self._segment.unwatching, self._long_s)
+
+    def port_security(self) -> Iterator[float]:
+        return self._join(self._segment.filtered, self._long_s)
 
     def _cut(self, names: str, seconds: float) -> Iterator[float]:
         self._segment.cluster.cut = {*names}
@@ -134,10 +162,14 @@ _STOPS = (Faults.power, Faults.daemon_outage, Faults.pod_restart, Faults.daemon_
 _HARMLESS = (
     *(Faults.gap, Faults.flapping_link, Faults.stall, Faults.slowness, Faults.scaling, Faults.new_mode),
     *(Faults.pod_restart, Faults.daemon_restart, Faults.routes_restart),
-    *(Faults.foreign_change, Faults.new_mac_address),
+    *(Faults.foreign_change, Faults.new_mac_address, Faults.dead_proxy, Faults.lost_api_server),
 )
 """The faults that must move no address."""
+BREAKING = (Faults.outdated_proxy, Faults.lost_rules, Faults.lost_default_route, Faults.port_security)
+"""The faults after which a running node must give up all its addresses."""
+UNFIT = (*BREAKING, Faults.dead_proxy, Faults.lost_api_server)
 _LOCAL = (
+    *BREAKING,
     Faults.isolation,
     Faults.unplugged_link,
     Faults.dead_link,
@@ -159,12 +191,18 @@ def run_seed(seed: int) -> str:
         slow = messages.ReadHost, messages.Hold, messages.SendReport, messages.SetRules
         host.delays = {kind: rng.choice([0, 0.002, 0.03]) for kind in slow}
         host.support = messages.KernelSupport(rng.random() < 0.8, rng.random() < 0.8)
+    segment.proxies = dict.fromkeys(segment.names, "healthy")
+    segment.run(5)
     in_process = "".join(name for name, host in segment.hosts.items() if not host.support.responds)
     history = [f"seed {seed}, nodes {segment.names}, {segment.mode}, in process: {in_process}"]
     try:
         for _ in range(ROUNDS):
             segment.changes.clear()
-            (_overlap_faults if rng.random() < 0.3 else _check_fault)(segment, rng, history)
+            (check,) = rng.choices([_overlap_faults, _check_fault, _check_verdict], [3, 7, 2])
+            check(segment, rng, history)
+            if any(kind == ADDRESS_FILTERED for _, kind in segment.findings()):
+                assert any("port_security" in line for line in history), "a filter is imagined"
+                segment.run(2 * MEMORY_S[0] + CALM_S)
             segment.assert_calm()
             assert not segment.findings(), f"there are findings: {segment.findings()}"
     except AssertionError as error:
@@ -192,6 +230,37 @@ def _check_fault(segment: Segment, rng: Random, history: list[str]) -> None:
         assert address in movable, f"{address} has moved without a cause"
         is_lost = kind in {Faults.daemon_outage, Faults.unplugged_link}
         assert is_lost or holders[address] > (kind is Faults.power), f"the last holder has dropped {address}"
+
+
+def _check_verdict(segment: Segment, rng: Random, history: list[str]) -> None:
+    """Asserts that unfit nodes lose exactly their broken addresses, get no new one, and get none back."""
+    kind, names = rng.choice(UNFIT), rng.sample(segment.names, rng.choice([1, 1, 2, len(segment.names)]))
+    if kind is Faults.port_security:  # only a holder can notice it
+        names = [name for name in names if segment.hosts[name].places]
+    has_fit_node = len(names) < len(segment.names)
+    broken = [it for name in names for it in segment.hosts[name].places if kind in BREAKING and has_fit_node]
+    history.append(f"{segment.cluster.now:.2f} {kind.__name__} of {''.join(names)} lasts")
+    faults = [kind(Faults(segment, name, rng)) for name in names]
+    for fault in faults:
+        next(fault)
+    segment.run(VERDICT_S)
+    assert not has_fit_node or {*names} == dict(segment.findings()).keys(), "the wrong nodes are reported"
+    if has_fit_node and names:
+        segment.add_service(service := f"new-{len(history)}", "".join(names))
+        broken.append(segment.addresses[service])
+        segment.run(3)
+    assert all(name not in names for _, name, verb, _ in segment.changes if verb == "takes"), (
+        "an unfit node took it"
+    )
+    assert sorted(broken) == _taken(segment), "the wrong addresses have moved"
+    for fault in faults:
+        next(fault, None)
+    segment.run(CALM_S)
+    assert sorted(broken) == _taken(segment), "an address has moved after the repair"
+
+
+def _taken(segment: Segment) -> list[Address]:
+    return sorted(address for _, _, verb, address in segment.changes if verb == "takes")
 
 
 def _overlap_faults(segment: Segment, rng: Random, history: list[str]) -> None:

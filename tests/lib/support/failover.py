@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Any
@@ -17,6 +16,7 @@ from typing import Any
 from support.cluster import Cluster
 from support.virtual_host import GATEWAY, VirtualHost
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.fitness import KUBE_PROXY
 from weaveipam.core.protocol.node_profile import Address, profile_from_document
 from weaveipam.core.protocol.requests.settings import SetProfile
 from weaveipam.core.protocol.requests.status import GetMembers, GetServicePools
@@ -25,7 +25,15 @@ from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services import choice
-from weaveipam.routing.services.messages import Announce, Mode, Probe, SendReport
+from weaveipam.routing.services.messages import (
+    NOWHERE,
+    Announce,
+    Mode,
+    Probe,
+    ProbeFilter,
+    SendReport,
+    is_on_interface,
+)
 
 NEIGHBOUR_S = 30.0
 """Seconds for which a host keeps sending to a wrong MAC address."""
@@ -73,7 +81,13 @@ class Segment:
         """How the health port of each node's kube-proxy responds."""
         self.flushed: set[str] = set()
         """Nodes that have lost the rules of their kube-proxy."""
-        self._proxy_memory: dict[str, frozenset[str] | None] = {}
+        self.unwatching: set[str] = set()
+        """Nodes whose daemon cannot reach the API server."""
+        self.filtered: set[str] = set()
+        """Nodes whose packets from Service addresses are dropped, except those from the `allowed` ones."""
+        self.allowed: set[Address] = set()
+        self.old: set[str] = set()
+        """Nodes that publish no verdict. If there are two, each ignores verdicts because of the other."""
         self._snapshots: dict[str, dict[str, AnnouncedService]] = {}
         self.cordoned: set[str] = set()
         self.off: set[str] = set()
@@ -101,7 +115,8 @@ class Segment:
         self._misled: dict[tuple[str, str], float] = {}
         """Until when one host has a wrong MAC address for another."""
         self._names = {GATEWAY: ""} | {host.address: name for name, host in self.hosts.items()}
-        self._stored: dict[str, Mapping[str, str]] = {}
+        self._stopped: dict[str, _Daemon] = {}
+        """The previous daemon of each node, which stands for its files."""
         self._running: dict[str, _Daemon] = {}
         self.cluster = Cluster(seed)
         """The daemons' cluster. The nodes in its `cut` reach only each other."""
@@ -131,7 +146,11 @@ class Segment:
 
     def entry(self, name: str, service: str) -> Any:
         """What a daemon says about the address of a Service."""
-        return json.loads(self._running[name].election.table.encode())["addresses"][self.names.index(service)]
+        return next(it for it in self.response(name)["addresses"] if service in it["services"])
+
+    def response(self, name: str) -> Any:
+        """What a daemon responds to `GET /v1/announcements`."""
+        return json.loads(self._running[name].election.table.encode())
 
     def assert_calm(self) -> None:
         """Asserts that each address has exactly one holder, on which all daemons and the gateway agree."""
@@ -152,17 +171,13 @@ class Segment:
 
     def findings(self) -> list[tuple[str, str]]:
         """The node and the kind of each finding."""
-        found = []
-        for name, daemon in self._running.items():
-            is_used_elsewhere = bool(daemon.election.results.election.presence.proxying)
-            problems = daemon.proxy.findings(name, is_used_elsewhere=is_used_elsewhere)
-            problems += daemon.election.links.findings(self.cluster.now)
-            found += [(name, problem.kind) for problem in problems]
-        return sorted(found)
+        return sorted(
+            (name, it.kind) for name, daemon in self._running.items() for it in daemon.election.findings()
+        )
 
     def add_service(self, service: str, nodes: str) -> None:
         """Creates a Service with endpoints on these nodes."""
-        self.addresses[service] = ip_address("10.0.0.20") + len(self.addresses)
+        self.addresses[service] = ip_address("10.0.1.0") + len(self.addresses)
         self.endpoints[service] = nodes
 
     def change(self, service: str, **attributes: Any) -> None:
@@ -189,8 +204,7 @@ class Segment:
 
     def stop_daemon(self, name: str) -> None:
         """Ends only the daemon of a node."""
-        self._proxy_memory[name] = self._running[name].proxy.memory
-        self._stored[name] = self._running.pop(name).election.hosts
+        self._stopped[name] = self._running.pop(name)
         self.cluster.crash(name)
         if announcer := self.hosts[name].announcer:
             announcer.note_version(None, self.cluster.now)
@@ -237,14 +251,33 @@ class Segment:
             other for other in self.hosts.values() if other is not host and self.reaches(name, other.name)
         ]
         if isinstance(packet, Announce):
-            for other, address in itertools.product(others, packet.addresses):
+            addresses = [address for address in packet.addresses if self._passes(name, address)]
+            for other, address in itertools.product(others, addresses):
                 other.receive("addresses", address, host.device.hardware, now)
             if self.reaches(name, ""):
-                self.announced |= dict.fromkeys(packet.addresses, host.device.hardware)
+                self.announced |= dict.fromkeys(addresses, host.device.hardware)
             return
         for other in others if packet.sender == host.device.hardware else ():
-            if packet.address in other.places or self.speakers.get(packet.address) == other.name:
+            has_address = packet.address in other.places or self.speakers.get(packet.address) == other.name
+            if has_address and self._passes(other.name, packet.address):
                 host.receive("addresses", packet.address, other.device.hardware, now)
+
+    def find_filtered(self, name: str, probe: ProbeFilter) -> list[Address] | None:
+        """Returns the result of a probe. Like Linux, a peer ignores ARP from an address on its interface."""
+        peers = [self.hosts[self._names[address]] for address in probe.peers]
+        peers = [it for it in peers if self.reaches(name, it.name) and it.name not in self.unprobed]
+        dropped = [
+            address
+            for address in probe.addresses
+            if not self._passes(name, address)
+            or all(is_on_interface(it.places.get(address, NOWHERE)) for it in peers)
+        ]
+        if not peers:
+            return None
+        return dropped if probe.addresses[0] in dropped else []
+
+    def _passes(self, name: str, source: Address) -> bool:
+        return name not in self.filtered or source in self.allowed
 
     def report(self, name: str, request: SendReport) -> choice.Response | None:
         """Passes a report to a daemon, as `ElectionLoop.poll` does."""
@@ -286,15 +319,17 @@ class Segment:
         return any(self.cluster.running(name).revision != it.revision for name, it in self._running.items())
 
     def _start_election(self, name: str) -> None:
-        election = ElectionState(name, self._stored.get(name, {}), self.cluster.now)
-        self._running[name] = _Daemon(election, ProxyHealth(self._proxy_memory.get(name), self.cluster.now))
+        now = self.cluster.now
+        last = self._stopped.get(name) or _Daemon(ElectionState(name, {}, now), ProxyHealth("", None, now))
+        election = ElectionState(name, last.election.hosts, now, last.election.prerequisites)
+        self._running[name] = _Daemon(election, ProxyHealth(KUBE_PROXY, last.proxy.memory, now))
 
     def _serve(self, name: str, daemon: _Daemon, services: object, now: float) -> None:
         if now >= daemon.check_at:
             daemon.proxy.note_response(self.proxies[name], now)
             daemon.check_at = now + POLL_S
         daemon.revision = self.cluster.running(name).revision
-        seen = daemon.revision, services, name in self.cordoned, daemon.proxy.status
+        seen = daemon.revision, services, name in self.cordoned, name in self.unwatching, daemon.proxy.status
         if seen != daemon.seen or now >= daemon.elect_at:
             daemon.seen = seen
             self._elect(name, daemon, now)
@@ -310,13 +345,14 @@ class Segment:
             )._replace(**self.changed.get(service, {}))
             for service, address in self.addresses.items()
         ]
-        snapshot = {service.name: service for service in services}
+        snapshot = self._snapshots[name] if name in self.unwatching else {it.name: it for it in services}
         daemon.proxy.note_services(snapshot, self._snapshots.get(name, {}), now)
         self._snapshots[name] = snapshot
         known, members = daemon.election.results.services, daemon.inputs.members
         daemon.inputs = daemon.inputs._replace(
-            services={service.name: service for service in services if service != known.get(service.name)},
-            proxy=daemon.proxy.status,
+            services={key: service for key, service in snapshot.items() if service != known.get(key)},
+            proxies=[daemon.proxy.status],
+            is_watching=name not in self.unwatching,
             is_cordoned=name in self.cordoned,
             members=self.cluster.answer(name, GetMembers(members.revision if members else None)),
             pools=self.cluster.answer(name, GetServicePools()),
@@ -328,4 +364,13 @@ class Segment:
         self.elections += 1
         if outcome.profile is not None:
             self.publications += 1
-            self.cluster.ask(name, SetProfile(outcome.profile))
+            self.cluster.ask(
+                name, SetProfile(_as_old(outcome.profile) if name in self.old else outcome.profile)
+            )
+
+
+def _as_old(profile: bytes) -> bytes:
+    document = json.loads(profile)
+    return json.dumps(
+        {key: it for key, it in document.items() if key not in {"faults", "prerequisites"}}
+    ).encode()

@@ -36,6 +36,8 @@ class Network(Protocol):
 
     def send(self, name: str, packet: Probe | Announce) -> None: ...
 
+    def find_filtered(self, name: str, probe: messages.ProbeFilter) -> list[Address] | None: ...
+
     def report(self, name: str, request: SendReport) -> Response | None:
         """Returns the response of the host's daemon, or None if that is down."""
 
@@ -46,10 +48,14 @@ class VirtualHost:
     def __init__(self, network: Network, name: str, number: int, *, has_gateway: bool) -> None:
         self._network = network
         self.name = name
-        self.interface = ip_interface(f"10.0.0.{number}/24")
+        self.interface = ip_interface(f"10.0.0.{number}/16")
         self.address = self.interface.ip
         self.device = DeviceState(DEVICE, INDEX, hardware=name)
-        self._routes = messages.LinkRoutes([(INDEX, GATEWAY if has_gateway else None)])
+        self._routes = messages.LinkRoutes([(INDEX, GATEWAY if has_gateway else None)], (), [4])
+        self._has_default_route = True
+        self.bridged: list[tuple[str, int, Address]] = []
+        self.rejects = False
+        """Whether the kernel rejects new addresses."""
         self.places: dict[Address, Places] = {}
         self._expires_at = -math.inf
         self._rules = messages.SetRules()
@@ -86,6 +92,11 @@ class VirtualHost:
         self.device = self.device._replace(**attributes)
         if self.announcer:
             self.announcer.note_change(affects_probes="hardware" in attributes)
+
+    def set_default_route(self, *, exists: bool) -> None:
+        """Adds or deletes the default route, which the kernel reports."""
+        self._has_default_route = exists
+        self.change_device()
 
     def flush(self) -> None:
         """Deletes the Service addresses, as another program can. The kernel reports no change of nftables."""
@@ -126,19 +137,10 @@ class VirtualHost:
 
     def _finish(self, announcer: Announcer, action: messages.Action, now: float) -> None:
         match action:
-            case messages.ReadHost(reads_routes):
-                own = {DeviceAddress(self.interface, INDEX): True}
-                routes = self._routes if reads_routes else None
-                lease_s = max(0, self._expires_at - now)
-                announcer.note_facts(
-                    HostFacts([self.device], own, routes, dict(self.places), lease_s, support=self.support),
-                    now,
-                )
+            case messages.ReadHost():
+                announcer.note_facts(self._read(action, now), now)
             case messages.Hold():
-                if action.renews or not self.places:
-                    self._expires_at = now + action.lease_s
-                self._set_places(action.places, now, is_repair=action.is_repair)
-                announcer.note_held(action, messages.Held(action.places), now)
+                announcer.note_held(action, self._hold(action, now), now)
             case messages.SendReport() if response := self._network.report(self.name, action):
                 announcer.note_response(response, now)
             case messages.SendReport():
@@ -152,7 +154,33 @@ class VirtualHost:
                 self._rules = action
                 announcer.note_rules(action.serial, now)
             case messages.ReadProxyRules():
-                announcer.note_unproxied((4,) * (self.name in self._network.flushed), now)
+                announcer.note_proxy_rules({4: self.name not in self._network.flushed}, now)
+            case messages.ProbeFilter() if (
+                found := self._network.find_filtered(self.name, action)
+            ) is not None:
+                announcer.note_filtered(action, found, now)
+
+    def _read(self, request: messages.ReadHost, now: float) -> HostFacts:
+        routes = self._routes if self._has_default_route else messages.LinkRoutes([])
+        return HostFacts(
+            [self.device],
+            {DeviceAddress(self.interface, INDEX): True},
+            routes if request.reads_routes else None,
+            dict(self.places),
+            max(0, self._expires_at - now),
+            support=self.support,
+            bridged=self.bridged,
+        )
+
+    def _hold(self, request: messages.Hold, now: float) -> messages.Held:
+        if request.renews or not self.places:
+            self._expires_at = now + request.lease_s
+        rejected = [
+            key for key, it in request.places.items() if self.rejects and it and key not in self.places
+        ]
+        places = {**request.places, **dict.fromkeys(rejected, NOWHERE)}
+        self._set_places(places, now, is_repair=request.is_repair)
+        return messages.Held(places, dict.fromkeys(rejected, "the kernel has rejected it"))
 
     def _set_places(self, changes: Mapping[Address, Places], now: float, *, is_repair: bool = False) -> None:
         for address, places in sorted(changes.items()):

@@ -13,7 +13,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.cluster_facts import HEALTH_PORT
 from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
-from weaveipam.routing.kernel.proxy_rules import lacks_rules
+from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.pods.owners import read
 
 pytestmark = [
@@ -121,16 +121,20 @@ def test_a_manual_pool_counts_only_with_a_local_pod(segments: Segments) -> None:
         ("true", [4, 6]),
         (iptables(""), [4, 6]),
         (f"{iptables('')} iptables -t nat -A PREROUTING -j KUBE-SERVICES", [6]),
+        (
+            "iptables-legacy -t nat -N KUBE-SERVICES; iptables-legacy -t nat -A PREROUTING -j KUBE-SERVICES",
+            [6],
+        ),
         (nftables("", "ip6", "services"), [4]),
     ],
-    ids=["rebooted", "flushed", "iptables", "nftables"],
+    ids=["rebooted", "flushed", "iptables", "legacy", "nftables"],
 )
 def test_missing_rules(segments: Segments, script: str, versions: list[int]) -> None:
     """An IP version lacks rules unless incoming packets reach those of some proxy mode."""
     node = segments.add("a", 0, 1)
     within(node, lambda: subprocess.run(["sh", "-ec", script], check=True))
 
-    assert versions == within(node, lambda: [*filter(lacks_rules, (4, 6))])
+    assert versions == within(node, lambda: [version for version in (4, 6) if has_rules(version) is False])
 
 
 def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) -> None:

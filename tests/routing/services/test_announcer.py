@@ -7,7 +7,9 @@ import pytest
 from support.announcer_faults import run_seed
 from support.failover import Segment
 from support.mutation import Mutation
+from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import HANDOVER_S
+from weaveipam.daemon.kubernetes.services.ranking import Verdicts
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp
 from weaveipam.routing.services.holdings import LIFETIME_S, Holdings
 from weaveipam.routing.services.messages import Hold, Probe, ReadHost, SendReport, SetRules
@@ -24,6 +26,8 @@ DEFECTS = {
     "foreign change not repaired": Mutation(Planner.repairs, "present | wanted", "present"),
     "addresses not inherited": Mutation(Holdings.inherit, "min(facts.lease_s, LIFETIME_S)", "0"),
     "address before its port filter": Mutation(Planner.plan, "address in blocked", "False"),
+    "working address given up": Mutation(Fault.breaks, "address in self.addresses", "True"),
+    "unfit node takes new addresses": Mutation(Verdicts.ranks, "self.fit", "self._unbroken[0]"),
 }
 
 

@@ -129,8 +129,8 @@ class Announcement(TypedDict):
     """Whether any node announces the address."""
     reason: str
     """
-    `NoEndpoints`, `AddressInUse` or `NoNode`, or empty if the address is announced. While an address moves,
-    `NoNode` can last for a few seconds.
+    `NoEndpoints`, `AddressInUse`, `NoNode` or `NotHeld`, or empty if the address is announced. While an
+    address moves, `NoNode` can last for a few seconds.
     """
     chosen: str | None
     """The node elected for a layer 2 address, even while another host or an absent node has the address."""
@@ -187,6 +187,21 @@ class CalicoDetection(TypedDict):
     """The address in Calico's annotation of the Node. Empty if there is none yet."""
 
 
+class UnfitLink(TypedDict):
+    """A reason why a node takes no new Service address while a fit node is eligible."""
+
+    node: str
+    """The node."""
+    device: str
+    """The affected interface, or empty for all."""
+    version: int
+    """The affected IP version, or 0 for both."""
+    kind: str
+    """The kind of the corresponding finding."""
+    why: str
+    """What is wrong, as a sentence that continues the node's name."""
+
+
 class Announcements(TypedDict):
     """The nodes that announce Service addresses."""
 
@@ -205,9 +220,11 @@ class Announcements(TypedDict):
     calico: list[CalicoDetection]
     """Calico's autodetection. This node adds no address that Calico could choose. Empty without Calico."""
     checks_proxy_rules: bool
-    """Whether this node's kube-proxy has failed, so that the node checks whether its rules still exist."""
+    """Whether this node has a kube-proxy, and therefore checks whether its rules still exist."""
     responding_in_process: list[str]
     """The nodes on which `weaveipam routes` responds for `layer2` addresses, because the kernel cannot."""
+    unfit: list[UnfitLink]
+    """The first 20 reasons why live nodes are unfit to serve addresses."""
     in_use: dict[str, str]
     """
     The addresses of gateways and of the API server, and those that the nodes' subnets reserve, each with its

@@ -43,7 +43,7 @@ _NAMES = {
         packets-lost large-packets-lost forwarding-off node-address-duplicate pod-cut-off routes-stopped
         routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
         cni-not-installed service-address-conflict service-address-filtered kube-proxy-rules-flushed
-        service-link-dead kube-proxy-down
+        service-link-dead kube-proxy-down default-route-lost services-not-watched service-address-unanswered
     """,
     Kind("network", "warning"): """
         firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip firewall-drops-services conntrack-full
@@ -51,7 +51,7 @@ _NAMES = {
         policy-mark-conflict mtu-too-large node-behind-nat cni-not-first old-network-not-found pool-overlaps
         node-address-in-pool different-routes-mode different-routes-vni different-routes-port
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
-        not-probed host-port-conflict kube-proxy-without-pod-cidr
+        not-probed host-port-conflict kube-proxy-without-pod-cidr bridge-drops-services service-route-missing
     """,
     Kind("kubernetes", "critical"): """
         controller-down service-pending service-unannounced object-unserved daemon-missing key-missing

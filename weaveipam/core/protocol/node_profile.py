@@ -13,6 +13,7 @@ readers ignore unknown keys. Gossip omits the `LocalReport`.
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import Mapping
 from functools import lru_cache
 from ipaddress import (
@@ -29,6 +30,8 @@ from ipaddress import (
 from itertools import islice
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar, get_args
 
+from weaveipam.core.protocol.fitness import Effect, Fault
+
 T = TypeVar("T")
 Address: TypeAlias = IPv4Address | IPv6Address
 Network: TypeAlias = IPv4Network | IPv6Network
@@ -39,6 +42,8 @@ HANDOVER_S = 5.0
 """The most seconds for which a node with `responds_in_process` delays its exit, to hand over addresses."""
 CONFLICTS_MAX = 64
 """The most conflicts in a published profile. The same limit applies to failures."""
+_EXPANDED_BYTES_MAX = 1 << 20
+"""The largest size of a compressed profile's JSON."""
 
 
 class Link(NamedTuple):
@@ -89,8 +94,10 @@ class LocalReport(NamedTuple):
 
     held: frozenset[Address] = frozenset()
     """The layer 2 addresses that the node holds."""
-    unproxied: tuple[int, ...] = ()
-    """The IP versions in which a failed kube-proxy has left no rules."""
+    evidence: tuple[Fault, ...] = ()
+    """The faults that the host shows, which the daemon has yet to confirm."""
+    observed: Mapping[str, bool] = {}
+    """Whether the host has each prerequisite that has been looked for."""
     isolated: tuple[str, ...] = ()
     """The interfaces on which all neighbours have stopped responding."""
     is_deaf: bool = False
@@ -105,6 +112,7 @@ class LocalReport(NamedTuple):
 
 _PROBED, _HEARD = ("silent", "quiet", "deaf", "cut_off"), ("heard", "unheard")
 """The attributes of `ProbeResults` and of `LocalReport` that list probed addresses."""
+_FAULTS = "faults", "evidence"
 
 
 class NodeProfile(NamedTuple):
@@ -144,11 +152,15 @@ class NodeProfile(NamedTuple):
     avoids_cordoned: bool = False
     """Whether the daemon elects cordoned nodes last. COMPAT(0.6.0, running): that release does not."""
     has_kube_proxy: bool = False
-    """Whether the node is known to have a healthy kube-proxy."""
+    """COMPAT(0.7.0, running): that release has this instead of kube-proxy among the `prerequisites`."""
     bond_ports: tuple[str, ...] = ()
     """The MAC addresses of bond ports that no link has. A `balance-alb` bond responds to ARP with them."""
     responds_in_process: bool = False
     """Whether `weaveipam routes` responds for `layer2` addresses, because the kernel cannot."""
+    faults: tuple[Fault, ...] | None = None
+    """Why the node is unfit. COMPAT(0.7.0, running): None if the daemon's election ignores verdicts."""
+    prerequisites: tuple[str, ...] = ()
+    """The prerequisites for serving addresses that the node has now (see `fitness`)."""
 
     def with_local(self, **changes: Any) -> NodeProfile:
         """Returns the profile with some attributes of `local` replaced."""
@@ -174,6 +186,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         # COMPAT(0.6.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
+        **{key: [[*it[:-1], sorted(it.addresses)] for it in values[key] or ()] for key in _FAULTS},
     }
     return {key: value for key, value in document.items() if values[key] != _DEFAULTS[key]}
 
@@ -206,13 +219,16 @@ def profile_from_document(document: Any) -> NodeProfile:
             has_kube_proxy=_require_type(bool, values["has_kube_proxy"]),
             responds_in_process=_require_type(bool, values["responds_in_process"]),
             bond_ports=tuple(_require_type(str, hardware) for hardware in values["bond_ports"]),
+            faults=None if values["faults"] is None else tuple(map(_parse_fault, values["faults"])),
+            prerequisites=tuple(_require_type(str, name) for name in values["prerequisites"]),
             probe_results=ProbeResults(
                 silences=_require_type(int, values["silences"]),
                 **{key: tuple(map(_parse_address, values[key])) for key in _PROBED},
             ),
             local=LocalReport(
                 held=frozenset(map(_parse_address, values["held"])),
-                unproxied=tuple(_require_type(int, version) for version in values["unproxied"]),
+                evidence=tuple(map(_parse_fault, values["evidence"])),
+                observed={name: _require_type(bool, has) for name, has in values["observed"].items()},
                 isolated=tuple(_require_type(str, name) for name in values["isolated"]),
                 is_deaf=_require_type(bool, values["is_deaf"]),
                 has_lost_gateway=_require_type(bool, values["has_lost_gateway"]),
@@ -231,9 +247,13 @@ def decode_profile(profile: bytes) -> NodeProfile | None:
 
     A corrupt profile is decoded as a node that is not running, so that the node is never chosen to announce.
     """
+    if not profile:
+        return None
     try:
-        return profile_from_document(json.loads(profile)) if profile else None
-    except (ValueError, RecursionError):
+        if not profile.startswith(b"{"):
+            profile = zlib.decompressobj().decompress(profile, _EXPANDED_BYTES_MAX)
+        return profile_from_document(json.loads(profile))
+    except (ValueError, RecursionError, zlib.error):
         return NodeProfile(is_running=False)
 
 
@@ -257,6 +277,19 @@ def _parse_link(
     )
 
 
+def _parse_fault(entry: Any) -> Fault:
+    kind, why, effect, device, version, mode, addresses = entry[: len(Fault._fields)]
+    return Fault(
+        _require_type(str, kind),
+        _require_type(str, why),
+        effect if effect in get_args(Effect) else "degraded",
+        _require_type(str, device),
+        _require_type(int, version),
+        _require_type(str, mode),
+        frozenset(_require_type(str, text) for text in addresses),
+    )
+
+
 def _parse_terms(terms: Any) -> dict[str, int] | None:
     return None if terms is None else {address: _require_type(int, term) for address, term in terms.items()}
 
@@ -271,23 +304,29 @@ def _require_type(kind: type[T], value: Any) -> T:
     return value
 
 
-def encode_profile(profile: NodeProfile, bytes_max: int) -> bytes:
+def encode_profile(profile: NodeProfile, bytes_max: int, *, may_compress: bool = False) -> bytes:
     """
     Encodes a profile for gossip, in at most `bytes_max` bytes.
 
-    If the profile is too large, it first loses redundant interface addresses, then its terms, and then links.
+    If the profile is too large, even when compressed, it first loses redundant interface addresses, then its
+    terms and the addresses of its faults, and then links.
+    COMPAT(0.7.0, running): that release cannot read a compressed profile.
     """
     published = profile._replace(
         local=LocalReport(),
         conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
         failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )
-    if len(content := _encode(published)) <= bytes_max:
+    content = _encode(published)
+    if may_compress and bytes_max < len(content) <= _EXPANDED_BYTES_MAX:
+        content = zlib.compress(content)
+    if len(content) <= bytes_max:
         return content
     links = sorted(map(_shorten_link, published.links), key=lambda link: not link.is_default)
     published = published._replace(links=tuple(links))
-    if published.terms and len(_encode(published)) > bytes_max:
-        published = published._replace(terms=None)
+    if len(_encode(published)) > bytes_max:
+        faults = published.faults and tuple(it._replace(addresses=frozenset()) for it in published.faults)
+        published = published._replace(terms=None if published.terms else published.terms, faults=faults)
     while len(content := _encode(published)) > bytes_max:
         published = (
             published._replace(links=published.links[: len(published.links) // 2])

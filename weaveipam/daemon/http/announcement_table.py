@@ -35,6 +35,7 @@ class Summary(NamedTuple):
     calico: Sequence[responses.CalicoDetection] = ()
     checks_proxy_rules: bool = False
     responding_in_process: Sequence[str] = ()
+    unfit: Sequence[responses.UnfitLink] = ()
 
 
 class _Entry(NamedTuple):

@@ -23,7 +23,7 @@ from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
 from weaveipam.errors import REPORT_BUG
-from weaveipam.routing.check.anti_spoofing import anti_spoofing_findings
+from weaveipam.routing.check.cilium import cilium_findings
 from weaveipam.routing.check.diagnosis import Duplicate, diagnose, packets
 from weaveipam.routing.check.duplicates import find_duplicates
 from weaveipam.routing.check.facts import read_facts
@@ -37,6 +37,7 @@ from weaveipam.routing.check.path_monitor import PathMonitor
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.check.transit import Sources
+from weaveipam.routing.check.unanswered import unanswered_findings
 from weaveipam.routing.model import Prefix, View
 from weaveipam.routing.services.driver.loop import AnnouncerLoop
 from weaveipam.system.log import PlainLog
@@ -96,6 +97,7 @@ class HostInspector:
         self._next_inspection_at = -math.inf
         self._has_tunnel = False
         self._duplicates: Sequence[Duplicate] = ()
+        self._unanswered: Sequence[Report] = ()
         self._results: Sequence[ProbeResult] = ()
         self._probed_at = -math.inf
         self.routed: AppliedRouting | None = None
@@ -172,10 +174,9 @@ class HostInspector:
         self._report("probes", list(diagnose_losses(results, self._config.port)))
 
     def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
-        choices = self._announcer.choices()
-        facts = read_facts(
-            self._config, routed.view, routed.prefixes, routed.mtu, choices, self._announcer.held()
-        )
+        announcer = self._announcer
+        choices, held, links = announcer.choices(), announcer.held(), announcer.links()
+        facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu, choices, held)
         if force_reload or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
@@ -185,10 +186,10 @@ class HostInspector:
         reports += self._forwarding.findings(routed.prefixes if may_drop else ())
         reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
         reports += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
-        if self._config.monitor_paths:
-            # Other nodes ignore ARP from a remote address, because they have it too.
-            local = {key: device for key, device in facts.announced.items() if choices[key].mode != "remote"}
-            reports += anti_spoofing_findings(local, facts.nodes)
+        reports += cilium_findings(held, links)
+        if force_reload or self._unanswered:
+            self._unanswered = unanswered_findings(announcer.choices, announcer.watched(), links)
+        reports += self._unanswered
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.addresses import read_own_addresses
 from weaveipam.routing.kernel.iptables import IptablesError, in_use
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.kernel.proxy_rules import lacks_rules, read_detector
+from weaveipam.routing.kernel.proxy_rules import has_rules, read_detector
 from weaveipam.routing.model import POD_DEVICES, Address, Prefix, View
 from weaveipam.routing.pods.pod_links import pod_device, read_parts
 
@@ -58,7 +58,7 @@ def flushed_findings(versions: Iterable[int]) -> Iterator[Report]:
     kube-proxy notices only that its chains were deleted, so it does not restore the rules of an emptied chain
     until its next full synchronization.
     """
-    if any(lacks_rules(version) and _has_chain(version) for version in versions) and is_running():
+    if any(has_rules(version) is False and _has_chain(version) for version in versions) and is_running():
         why = (
             "kube-proxy's rules are missing from the nat table, as after iptables -t nat -F, so neither pods "
             "nor outside clients reach Services through this node. kube-proxy can take an hour to notice. "

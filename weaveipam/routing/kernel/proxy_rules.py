@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import ip_network
 from typing import TypeAlias
 
-from weaveipam.routing.kernel.iptables import IptablesError, in_use
+from weaveipam.routing.kernel.iptables import IptablesError, in_use, legacy_tables
 from weaveipam.routing.kernel.iptables_rules import iptables_chain, list_table
 from weaveipam.routing.kernel.links import name_of
 from weaveipam.routing.kernel.netlink import integer, string
@@ -21,16 +21,23 @@ Detector: TypeAlias = Prefix | str
 TABLE = "kube-proxy"
 
 
-def lacks_rules(version: int) -> bool:
-    """Returns whether incoming packets reach no rules of kube-proxy, in any mode. False if unknown."""
+def has_rules(version: int) -> bool | None:
+    """Returns whether incoming packets reach rules of kube-proxy, in any mode, or None if that is unknown."""
     try:
-        tables = [list_table(iptables, version, "nat", "PREROUTING") for iptables in in_use()]
-        targets = (rule.target for table in tables for rule in table.rules("PREROUTING"))
-        if not any(table.policies for table in tables) or "KUBE-SERVICES" in targets:
+        if generation() is not None:
+            jumps = nftables_chain(version, "nat", "PREROUTING")
+            if _calls_proxy(jumps) or nftables_chain(version, TABLE, "services"):
+                return True
+        if "nat" not in legacy_tables(version):
             return False
-        return generation() is None or not nftables_chain(version, TABLE, "services")
+        tables = [list_table(it, version, "nat", "PREROUTING") for it in in_use() if it.variant != "nft"]
     except (IptablesError, OSError):
-        return False
+        return None
+    return _calls_proxy(tables[0].rules("PREROUTING")) if tables and tables[0].policies else None
+
+
+def _calls_proxy(rules: Iterable[Rule]) -> bool:
+    return any(rule.target == "KUBE-SERVICES" for rule in rules)
 
 
 def read_detector(version: int) -> Detector | None:

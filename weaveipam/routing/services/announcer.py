@@ -9,7 +9,7 @@ changes, so its addresses must expire and let other nodes take over.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from weaveipam.config.routes import RoutesConfig
@@ -17,6 +17,7 @@ from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice, Response
+from weaveipam.routing.services.evidence import HostEvidence
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp
 from weaveipam.routing.services.holdings import Holdings
 from weaveipam.routing.services.interfaces import Interfaces
@@ -30,6 +31,7 @@ from weaveipam.routing.services.messages import (
     HostFacts,
     Listen,
     Place,
+    ProbeFilter,
     ReadHost,
     ReadProxyRules,
     Warn,
@@ -63,11 +65,11 @@ class Announcer:
         self._planner = Planner(config, self.host, self.holdings)
         self._rules = ServiceRules(self.host, self.holdings)
         self._nodes = NodeProbes(self.host)
+        self._evidence = HostEvidence(config, self.host, self._planner, self.session)
         self._arp = GratuitousArp()
         self._kernel = _KernelSchedule()
         self._actions: list[Action] = []
         self._listening = Listen({})
-        self._unproxied: tuple[int, ...] = ()
         self._is_exiting = False
         self._reconcile_at = math.inf
 
@@ -106,10 +108,7 @@ class Announcer:
             links = self.host.links.items()
             changed = {link.name for index, link in links if (index, link.hardware) not in before}
             self._arp.repeat_on(changed, now)
-        if self.session.response.checks_proxy_rules:
-            self._actions.append(ReadProxyRules())
-        else:
-            self._unproxied = ()
+        self._actions += self._evidence.investigate(now)
         self.session.expire()
         self._reconcile_at = now
 
@@ -130,7 +129,7 @@ class Announcer:
 
     def note_kernel_error(self, now: float) -> None:
         """Notes that a `ReadHost` or `Hold` has failed as a whole."""
-        self._kernel = _KernelSchedule(paused_until=now + _KERNEL_PAUSE_S)
+        self._kernel = _KernelSchedule(paused_until=now + _KERNEL_PAUSE_S, is_notified=True)
         self._planner.full_pass_at = now
 
     def note_response(self, response: Response, now: float) -> None:
@@ -139,6 +138,8 @@ class Announcer:
             self._arp.repeat(self._arp.places, now)
         if response.calico != self.session.response.calico:
             self._planner.full_pass_at = now
+        if response.checks_proxy_rules and not self.session.response.checks_proxy_rules:
+            self._actions.append(ReadProxyRules())
         self._planner.pending |= self.session.receive(response)
         self._nodes.set_targets(response.watched)
         self._reconcile_at = now
@@ -158,10 +159,21 @@ class Announcer:
         """Notes that the firewall has applied `SetRules`, or has tried to."""
         self._reconsider(self._rules.unblock(serial))
 
-    def note_unproxied(self, versions: tuple[int, ...], now: float) -> None:
+    def note_proxy_rules(self, found: Mapping[int, bool], now: float) -> None:
         """Takes the result of `ReadProxyRules`."""
-        self._unproxied = versions
-        self._reconcile_at = now
+        if found != self._evidence.proxy_rules:
+            self._evidence.proxy_rules = found
+            self._reconcile_at = now
+
+    def note_filtered(self, probe: ProbeFilter, dropped: Collection[Address], now: float) -> None:
+        """Takes the result of a `ProbeFilter` that has proved something."""
+        if any(address not in self._planner.staying for address in dropped):
+            return  # the probed node may have just taken the address
+        before = self._evidence.filters.evidence
+        if self._evidence.filters.note_result(probe, dropped, now):
+            self._arp.repeat_on([probe.device], now)
+        if before != self._evidence.filters.evidence:
+            self._reconcile_at = now
 
     def note_exit(self, now: float) -> None:
         """Offers the addresses to other nodes, because they will not outlast this process."""
@@ -183,7 +195,8 @@ class Announcer:
         if not kernel.reads_before_probes:
             self._send_packets(now)
         if not kernel.busy_with and now >= self._read_at and not kernel.has_new_facts:
-            self._actions.append(ReadHost(reads_routes=kernel.is_notified or now >= self.host.routes_due_at))
+            probed = {channel.device for channel in self._nodes.channels}
+            self._actions.append(ReadHost(kernel.is_notified or now >= self.host.routes_due_at, probed))
             kernel.busy_with = ReadHost
             kernel.is_notified = False
         elif not kernel.busy_with and (now >= self._reconcile_at or kernel.has_new_facts):
@@ -212,7 +225,8 @@ class Announcer:
             local=self._nodes.local._replace(
                 held=frozenset(self.holdings.texts),
                 isolated=self._nodes.local.isolated + self.host.unplugged,
-                unproxied=self._unproxied,
+                evidence=self._evidence.faults,
+                observed=self._evidence.observed,
             ),
             bond_ports=self.host.bond_ports,
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.node_profile import Link, LinkState
@@ -23,8 +23,8 @@ CARRIER_S = 3.0
 """Seconds without a carrier before a link counts as down. TCP connections survive a shorter outage."""
 RECOVERY_S = 10.0
 """Seconds for which a recovered link has the lowest priority, so that a flapping link moves no addresses."""
-ROUTES_S = 30.0
-"""The maximum seconds between reads of the routes. A read is costly, with a route for each node."""
+ROUTES_S = 300.0
+"""Seconds between reads of the routes while the kernel reports no change. There is a route for each node."""
 LINK_ROUTES_MAX = 16
 """The most on-link routes that a link reports."""
 
@@ -53,6 +53,7 @@ class Interfaces:
         """The device index and subnet of each on-link route, with the time from which it counts as gone."""
         self.gateways: tuple[Address, ...] = ()
         """The gateways of the default routes."""
+        self.default_versions: Collection[int] = ()
         self._default = 0
         """The device index of the best default route. It is kept while there is none, as in a link outage."""
         self.routes_due_at = -math.inf
@@ -99,7 +100,8 @@ class Interfaces:
             self.gateways = tuple(dict.fromkeys(gateway for _, gateway in hops if gateway is not None))
             self._default = hops[0][0] if hops else self._default
             self._note_subnets(facts.routes.on_link, now)
-            self.routes_due_at = now + ROUTES_S
+            self.default_versions = facts.routes.default_versions
+            self.routes_due_at = min([now + ROUTES_S, *self._routes.values()])
         self.indices = {device.name: device.number for device in facts.devices}
         self.hardware = {device.hardware for device in facts.devices}
         self.own = frozenset(

@@ -39,6 +39,8 @@ class LinkRoutes(NamedTuple):
     """The device index and the gateway of each next hop of the default routes, best first."""
     on_link: Sequence[tuple[int, Prefix]] = ()
     """The device index and the subnet of each configured route without a gateway, in any table."""
+    default_versions: Collection[int] = ()
+    """The IP versions that have a default route, in any table."""
 
 
 class KernelSupport(NamedTuple):
@@ -63,12 +65,16 @@ class HostFacts(NamedTuple):
     can_probe: bool = True
     """Whether the process has the capability NET_RAW."""
     support: KernelSupport = KernelSupport()
+    bridged: Collection[tuple[str, int, Address]] = ()
+    """The bridge, IP version and gateway of the routes on which `br_netfilter` drops translated packets."""
 
 
 class ReadHost(NamedTuple):
     """Reads the host, for `note_facts`. The routes are optional, because there is one for each node."""
 
     reads_routes: bool
+    probed: Collection[str] = ()
+    """The devices that lead to other nodes. Only these count for `HostFacts.bridged`."""
 
 
 class Hold(NamedTuple):
@@ -143,7 +149,20 @@ class SetRules(NamedTuple):
 
 
 class ReadProxyRules(NamedTuple):
-    """Finds the IP versions in which kube-proxy has no rules, for `note_unproxied`."""
+    """Finds the IP versions in which kube-proxy has rules, for `note_proxy_rules`."""
+
+
+class ProbeFilter(NamedTuple):
+    """
+    Finds which addresses the network drops as senders, for `note_filtered`.
+
+    The others are probed only if the first is dropped. `peers` has the MAC address of each node to ask.
+    """
+
+    device: str
+    addresses: Sequence[Address]
+    own: Address
+    peers: Mapping[Address, str]
 
 
 class Export(NamedTuple):
@@ -167,6 +186,7 @@ Action: TypeAlias = (
     | SendReport
     | SetRules
     | ReadProxyRules
+    | ProbeFilter
     | Export
     | Warn
     | Report

@@ -13,6 +13,7 @@ from ipaddress import IPv6Address
 from typing import NamedTuple
 
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.fitness import ADDRESS_REFUSED, Fault
 from weaveipam.core.protocol.node_profile import Link
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address
@@ -80,10 +81,17 @@ class Planner:
         """The addresses that this host should hold, without those that it is handing over."""
         self.failures: dict[Address, tuple[float, str]] = {}
         """For each address that this node cannot hold, when it may try again and the reason."""
+        self._refusals: dict[Address, Fault] = {}
+        """The `failures` that other addresses on the same link would meet too."""
         self._stuck: dict[Address, tuple[float, str]] = {}
         """Like `failures`, for the addresses that keep their old place because a new one was rejected."""
         self._unannounced: dict[Address, float] = {}
         """For each address that no node announces, the time from which that is reported."""
+
+    @property
+    def evidence(self) -> list[Fault]:
+        """A fault for each link, IP version and mode for which the host refuses addresses."""
+        return [*{(it.device, it.version, it.mode): it for it in reversed(self._refusals.values())}.values()]
 
     def repairs(
         self, found: Mapping[Address, Places], now: float, *, covers_all: bool
@@ -109,7 +117,18 @@ class Planner:
     def note_errors(self, errors: Mapping[Address, str], now: float) -> None:
         """Records what the kernel has rejected. An address that works stays, as other nodes may fail too."""
         for address, why in errors.items():
-            (self._stuck if self._holdings[address] else self.failures)[address] = now + RETRY_S, why
+            if self._holdings[address]:
+                self._stuck[address] = now + RETRY_S, why
+            elif choice := self.staying.get(address):
+                self._refuse(choice, Refusal(why), now)
+
+    def _refuse(self, choice: Choice, refusal: Refusal, now: float) -> None:
+        address = choice.address
+        self.failures.setdefault(address, (now + refusal.lasts_s, refusal.why))
+        if choice.device:
+            why = f"cannot hold {address}: {refusal.why}"
+            fault = Fault(ADDRESS_REFUSED, why, "degraded", choice.device, address.version, choice.mode)
+            self._refusals[address] = fault
 
     def take_scope(self, choices: Iterable[Address], now: float) -> list[Address]:
         """Returns the addresses that the next `plan` must cover."""
@@ -162,12 +181,13 @@ class Planner:
         for placement in self._placements:
             for address, result in placement.place(choices.values(), calico):
                 if isinstance(result, Refusal):
-                    self.failures.setdefault(address, (now + result.lasts_s, result.why))
+                    self._refuse(choices[address], result, now)
                 elif isinstance(result, Report):
                     warnings.append(result)
                     self.pending.add(address)
                 else:
                     targets[address] = result
+        self._refusals = {key: fault for key, fault in self._refusals.items() if key in self.failures}
         for address, (why, lasts_s) in self._clashes(choices, targets):
             self.failures.setdefault(address, (now + lasts_s, why))
         return {

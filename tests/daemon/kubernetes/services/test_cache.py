@@ -16,12 +16,10 @@ from simulations.testbeds.hosts.announcing_cluster import create_service, create
 from simulations.testbeds.installation import ACCOUNT, apply, install
 from weaveipam.daemon.kubernetes.services.cache import (
     ServiceCache,
-    Snapshot,
-    read_snapshot,
-    write_snapshot,
 )
 from weaveipam.daemon.kubernetes.services.endpoints import NAMES_MAX
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, read_snapshot, write_snapshot
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES

@@ -24,9 +24,9 @@ from weaveipam.core.protocol.requests.status import (
     MemberView,
 )
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.kubernetes.services.cache import FILE_NAME, Snapshot, write_snapshot
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, write_snapshot
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 from weaveipam.kube.service_status import Announced
@@ -139,7 +139,9 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
             is_ready.set()
             await loop.poll(profile(1), None, 0)
             expected = profile(1)._replace(avoids_cordoned=True)
-            await async_wait_until(lambda: gossip.profiles["a"] == encode_profile(expected, 999))
+            await async_wait_until(
+                lambda: gossip.profiles["a"] == encode_profile(expected._replace(faults=()), 999)
+            )
 
 
 async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from support.failover import Segment
-from weaveipam.daemon.kubernetes.services.link_health import KIND
+from weaveipam.core.protocol.fitness import LINK_DEAD
+from weaveipam.daemon.kubernetes.services.verdict import HOLD_DOWN_S
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
@@ -22,17 +23,17 @@ def test_a_rollout_moves_nothing_onto_a_dead_link(names: str, direction: int, *,
     segment = Segment(names, has_gateway=has_gateway)
     segment.dead_links.add("a")
     segment.run(45)
-    assert [("a", KIND)] == segment.findings()
+    assert [("a", LINK_DEAD)] == segment.findings()
     segment.run(100)
     assert ["takes", "drops"] == [change[2] for change in segment.changes]
     segment.changes.clear()
 
     segment.restart(names[::direction])
     segment.run(150)
-    assert ([], [("a", KIND)]) == (segment.changes, segment.findings())
+    assert ([], [("a", LINK_DEAD)]) == (segment.changes, segment.findings())
 
     segment.dead_links.clear()
-    segment.run(20)
+    segment.run(20 + HOLD_DOWN_S)
     assert ([], []) == (segment.changes, segment.findings())
     segment.drain("b", "a")
     segment.run(5)
@@ -53,7 +54,7 @@ def test_a_link_that_has_never_worked(names: str, *, has_gateway: bool) -> None:
     assert segment.holders("a").strip("a")
     segment.run(60)
     assert "a" not in "".join(map(segment.holders, names))
-    assert [("a", KIND)] == segment.findings()
+    assert [("a", LINK_DEAD)] == segment.findings()
 
 
 @pytest.mark.parametrize(("order", "dead"), [("ab", "a"), ("ba", "a"), ("abc", "ac"), ("bca", "ac")])
@@ -67,7 +68,7 @@ def test_without_a_witness_the_working_node_keeps_announcing(order: str, dead: s
     segment.run(150)
 
     assert [("b", "takes")] * len(dead) == [change[1:3] for change in segment.changes if change[1] == "b"]
-    assert [(name, KIND) for name in segment.names] == segment.findings()
+    assert [(name, LINK_DEAD) for name in segment.names] == segment.findings()
 
 
 @WITH_WITNESS
@@ -93,7 +94,7 @@ def test_an_outage_of_the_whole_segment_moves_nothing() -> None:
     segment = Segment("abcd")
     segment.dead_links.update("abcd")
     segment.run(60)
-    assert [(name, KIND) for name in "abcd"] == segment.findings()
+    assert [(name, LINK_DEAD) for name in "abcd"] == segment.findings()
 
     segment.dead_links.clear()
     segment.run(30)

@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from support.failover import Segment
+from weaveipam.core.protocol.fitness import PROXY_DOWN
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
-from weaveipam.daemon.kubernetes.services.proxy_health import DOWN_S, KIND, STUCK_S, Response
+from weaveipam.daemon.kubernetes.services.proxy_health import DOWN_S, STUCK_S, Response
 from weaveipam.kube.service_status import Announced
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
@@ -32,7 +33,7 @@ def test_an_address_stays_until_its_rules_are_outdated(response: Response, chang
     segment.proxies["a"] = response
     segment.change("b", **change)
     segment.run(MOVED_S)
-    assert ([], [("a", KIND)]) == (segment.changes, segment.findings())
+    assert ([], [("a", PROXY_DOWN)]) == (segment.changes, segment.findings())
 
     segment.change("a", **change)
     segment.run(4)
@@ -110,7 +111,7 @@ def test_a_restart_forgets_nothing(order: str) -> None:
     segment.run(MOVED_S)
 
     assert ("change" in order) == (segment.holders("a") in {"b", "c"})
-    assert [("a", KIND)] == segment.findings()
+    assert [("a", PROXY_DOWN)] == segment.findings()
 
 
 def test_a_crash_loop_is_a_failure() -> None:
@@ -126,14 +127,14 @@ def test_a_crash_loop_is_a_failure() -> None:
     assert segment.holders("a") in {"b", "c"}
 
 
-@pytest.mark.parametrize(("gap_s", "publications"), [(8, 0), (40, 6)])
-def test_a_rollout_moves_nothing(gap_s: float, publications: int) -> None:
-    """Replacing kube-proxy while Services change moves and reports nothing, and needs no gossip if quick."""
+@pytest.mark.parametrize(("gap_s", "backends", "publications"), [(8, 0, 0), (8, 1, 6), (40, 1, 12)])
+def test_a_rollout_moves_nothing(gap_s: float, backends: int, publications: int) -> None:
+    """Replacing kube-proxy moves and reports nothing. If it is quick, only a changed Service needs gossip."""
     segment = proxied()
     before = segment.publications
     for name in segment.names:
         segment.proxies[name] = "closed"
-        segment.change(name, backends=1)
+        segment.change(name, backends=backends)
         segment.run(gap_s)
         assert [] == segment.findings()
         segment.proxies[name] = "healthy"
@@ -150,7 +151,7 @@ def test_nothing_moves_if_all_fail() -> None:
         segment.change(name, backends=1)
         segment.run(10)
     segment.run(MOVED_S)
-    assert [(name, KIND) for name in segment.names] == segment.findings()
+    assert [(name, PROXY_DOWN) for name in segment.names] == segment.findings()
 
     segment.restart(segment.names)
     segment.run(MOVED_S)
@@ -182,9 +183,11 @@ def test_a_port_that_never_responded_means_nothing(response: Response, others: R
     assert ([("a", "takes")], []) == ([change[1:3] for change in segment.changes], segment.findings())
 
 
-def test_more_addresses_than_a_profile_has_failures() -> None:
-    """Any number of addresses leave the node, each with one move."""
-    segment = proxied("ab")
+def test_addresses_are_declined_during_an_upgrade() -> None:
+    """Beside daemons that ignore verdicts, more addresses leave than a profile has failures, each once."""
+    segment = proxied()
+    segment.old.update("bc")
+    segment.restart("bc")
     for number in range(2 * CONFLICTS_MAX):
         segment.add_service(f"s{number}", "a")
     segment.run(5)
@@ -193,8 +196,8 @@ def test_more_addresses_than_a_profile_has_failures() -> None:
     segment.flushed.add("a")
     segment.run(MOVED_S)
 
-    assert {"b"} == set(map(segment.holders, segment.addresses))
-    assert {("b", "takes"), ("a", "drops")} == {change[1:3] for change in segment.changes}
+    assert {"b", "c"} == set(map(segment.holders, segment.addresses))
+    assert {("b", "takes"), ("c", "takes"), ("a", "drops")} == {change[1:3] for change in segment.changes}
 
 
 def test_a_remote_address_is_withdrawn_while_it_is_outdated() -> None:

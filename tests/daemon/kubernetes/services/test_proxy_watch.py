@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 from support.patience import PATIENCE_S
+from weaveipam.core.protocol.fitness import CILIUM, KUBE_PROXY
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.proxy_health import proxy_in_use
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch, check_health
 
 
@@ -56,16 +58,34 @@ async def test_no_response() -> None:
 
 
 async def test_the_next_process_knows_what_is_outdated(tmp_path: Path) -> None:
-    """That kube-proxy has responded, and which changes it has missed, survives a restart."""
+    """That a proxy has responded, and which changes it has missed, survives a restart."""
     statuses = {"/livez": 200}
     async with serving(statuses) as port:
-        first = ProxyWatch(tmp_path, port)
+        first = ProxyWatch(tmp_path, {CILIUM: port})
         await first.check()
         statuses.clear()
-        first.health.note_services({"a/b": AnnouncedService("a/b", [], False, [])}, {}, time.monotonic())
+        first.health[CILIUM].note_services(
+            {"a/b": AnnouncedService("a/b", [], False, [])}, {}, time.monotonic()
+        )
         await first.check()
 
-        second = ProxyWatch(tmp_path, port)
+        second = ProxyWatch(tmp_path, {CILIUM: port})
         await second.check()
 
-    assert (True, frozenset({"a/b"})) == (second.health.status.is_failing, second.health.status.outdated)
+    assert (True, frozenset({"a/b"})) == (second.statuses[0].is_failing, second.statuses[0].outdated)
+
+
+async def test_cilium_counts_only_without_kube_proxy(tmp_path: Path) -> None:
+    """A healthy Cilium agent hides no dead kube-proxy, but takes its place once no node has one."""
+    statuses = {"/livez": 200}
+    async with serving(statuses) as port, serving({"/healthz": 200}) as cilium:
+        first = ProxyWatch(tmp_path, {KUBE_PROXY: port, CILIUM: cilium})
+        await first.check()
+        statuses.clear()
+        await first.check()
+        restarted = ProxyWatch(tmp_path, {KUBE_PROXY: port, CILIUM: cilium})
+        await restarted.check()
+
+    assert (KUBE_PROXY, "closed") == proxy_in_use(first.statuses, ())[:2]
+    assert (KUBE_PROXY, "closed") == proxy_in_use(restarted.statuses, [KUBE_PROXY])[:2]
+    assert (CILIUM, "healthy") == proxy_in_use(restarted.statuses, ())[:2]

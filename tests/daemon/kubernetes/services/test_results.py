@@ -6,13 +6,14 @@ import json
 from collections.abc import Iterator
 from ipaddress import ip_address, ip_interface, ip_network
 from random import Random
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 
 from ring.ring import Peer
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.fitness import API, KUBE_PROXY, Effect, Fault
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Link, LocalReport, NodeProfile, ProbeResults, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
@@ -43,7 +44,9 @@ def host_of(name: str) -> str:
 def plain_profile(name: str, length: int = 24) -> NodeProfile:
     """The profile of a healthy node with one link."""
     link = Link("eth0", (ip_interface(f"{host_of(name)}/{length}"),), f"mac {name}", is_default=True)
-    return NodeProfile((link,), terms={}, has_kube_proxy=True, avoids_cordoned=True)
+    return NodeProfile(
+        (link,), terms={}, has_kube_proxy=True, avoids_cordoned=True, faults=(), prerequisites=(API,)
+    )
 
 
 class World:
@@ -157,6 +160,8 @@ def change_node(world: World, rng: Random) -> None:
     second = Link(
         "eth1", (ip_interface(rng.choice([f"10.1.0.{name[1:]}/24", "fd00::1/64", "10.0.0.201/32"])),), "mac"
     )
+    scope = rng.choice(["", "", "eth0", "eth1"]), rng.choice([0, 4]), rng.choice(["", "", "local"])
+    fault = Fault("kind", "why", rng.choice(get_args(Effect)), *scope, frozenset(rng.sample(ADDRESSES, 3)))
     changes: list[dict[str, Any]] = [
         {"links": (link._replace(state=rng.choice(["recovering", "down", "unused"])),)},
         {"links": (link._replace(name="bond0"),)},
@@ -170,6 +175,9 @@ def change_node(world: World, rng: Random) -> None:
         {"gateways": (ip_address(rng.choice(["10.0.0.254", ADDRESSES[0]])),)},
         {"selectors": PoolRules((), [DMZ]).apply_to_profile(node, {"dmz": ""}).selectors},
         {"terms": None},
+        {"faults": None},
+        {"prerequisites": ()},
+        *[{"faults": (fault,), "local": LocalReport(evidence=(fault,))}] * 8,
         *({flag: True} for flag in ("is_excluded", "is_cordoned", "needs_endpoints")),
         *({flag: False} for flag in ("is_running", "is_ready", "has_kube_proxy", "avoids_cordoned")),
         {"local": LocalReport(is_deaf=True, has_lost_gateway=rng.random() < 0.5)},
@@ -216,7 +224,13 @@ def change_daemon(world: World, rng: Random) -> None:
     changes: list[dict[str, Any]] = [
         {"pools": ServicePools((pool,), rng.choice([(), (), (("dmz", ""),), ((EXCLUDED, ""),)]))},
         {"is_ready": rng.random() < 0.8},
-        {"proxy": ProxyStatus(False, rng.random() < 0.7, rng.random() < 0.7, frozenset(world.services))},
+        {
+            "proxies": [
+                ProxyStatus(KUBE_PROXY, "closed", False, rng.random() < 0.7, frozenset(world.services))
+            ]
+        },
+        {"proxies": ()},
+        {"is_watching": rng.random() < 0.6},
         {"is_cordoned": rng.random() < 0.3},
         {"servers": rng.sample(ADDRESSES, rng.randrange(2))},
         {"node_addresses": rng.sample(ADDRESSES, rng.randrange(2))},

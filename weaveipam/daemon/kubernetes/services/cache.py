@@ -1,8 +1,8 @@
 """
 Watches the Services whose addresses nodes announce, their endpoints, and the API server's addresses.
 
-Their changes are an input of the election, and a `Snapshot` of them is stored on disk. Without the RBAC
-permissions in `deploy/services`, nothing is watched (see `permissions`).
+Their changes are an input of the election. Without the RBAC permissions in `deploy/services`, nothing is
+watched (see `permissions`).
 """
 
 from __future__ import annotations
@@ -10,17 +10,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import json
 import math
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from ipaddress import ip_address, ip_network
-from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from weaveipam.client.responses import CalicoDetection
 from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.permissions import ServicePermissions
@@ -43,20 +40,13 @@ from weaveipam.kube.service_status import (
     SERVICES,
     Announced,
     announced_by,
-    announcers_from,
     announcers_in,
     is_announced,
     kube_proxy_skip_label,
-    layer2_addresses,
     ports_of,
-    with_layer2,
-    without_layer2,
 )
 from weaveipam.kube.watch import MAX_BACKOFF_S, Changes, follow
-from weaveipam.system import files
 
-FILE_NAME = "announced-services"
-"""The file in the data directory that stores the latest `Snapshot`, as JSON."""
 REVOKED_AFTER_S = 30.0
 """
 Seconds of denied requests after which the permissions count as revoked.
@@ -68,24 +58,10 @@ LENGTH_MIN = 8
 
 _ADVICE = "apply deploy/services to announce the addresses of Services"
 _API_SERVER = f"{SERVICE_NAME}=kubernetes"
+_CILIUM_LABELS = frozenset({"cilium.io/ingress", "io.cilium.gateway/owning-gateway"})
+"""The labels of Cilium's Ingress and Gateway Services, which every node serves without an endpoint."""
 _SERVICE_QUERIES = ((SERVICES, LOAD_BALANCERS), (SERVICES, ""))
 _SLICE_QUERIES = tuple((kind, "") for kind in SLICES)
-
-
-class Snapshot(NamedTuple):
-    """The Kubernetes state that the election depends on, at one point in time."""
-
-    services: Sequence[AnnouncedService]
-    servers: Sequence[str] = ()
-    """The addresses of the API server."""
-    hosts: Mapping[str, str] = {}
-    """The address of each member that has a profile, by name."""
-    calico: Sequence[CalicoDetection] = ()
-    """
-    Calico's address autodetection.
-
-    It is stored because, after a reboot, addresses can be added before the Node has been read.
-    """
 
 
 class ServiceChanges(NamedTuple):
@@ -111,7 +87,7 @@ class ServiceCache:
 
     Args:
         client: The API client, with the RBAC permissions of the daemon's pod.
-        changed: Called when the result of `take_changes` or `last_error` may have changed.
+        changed: Called when the result of `take_changes`, or an attribute, may have changed.
         revoked_after_s: Seconds of denied requests after which the permissions count as revoked.
         known: The names of the Services that the caller already has. The first changes include them.
     """
@@ -142,6 +118,13 @@ class ServiceCache:
         """Why Services cannot be read, or "" if they can."""
         self.is_forbidden = False
         """Whether `last_error` is caused by missing permissions."""
+        self.interruptions: dict[object, str] = {}
+        """The error of each watch that has failed, and has not been resumed yet."""
+
+    @property
+    def is_watching(self) -> bool:
+        """Whether changes to the Services and their endpoints arrive."""
+        return self._services is not None and not self.interruptions
 
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
@@ -237,7 +220,8 @@ class ServiceCache:
             if not is_listed:
                 advice = f"{_ADVICE}: " if is_denial else ""
                 self.last_error, self.is_forbidden = f"{advice}{error}", is_denial
-                self._changed()
+            self.interruptions[failed] = str(error)
+            self._changed()
             if is_denial and not self._is_disabled:
                 # After a long enough gap, a denial starts a new series.
                 if now - last_at > MAX_BACKOFF_S:
@@ -246,9 +230,19 @@ class ServiceCache:
                 if now - first_at >= self._revoked_after_s:
                     raise _RevokedError
 
-        start = partial(follow, labels=labels, keep=keep, failed=failed, may_lag=True, version=version)
+        recovered = partial(self._end_interruption, failed)
+        start = partial(
+            follow,
+            labels=labels,
+            keep=keep,
+            failed=failed,
+            recovered=recovered,
+            may_lag=True,
+            version=version,
+        )
         for kind, fields in itertools.cycle(queries):
-            with contextlib.suppress(_UnsupportedError):
+            with contextlib.suppress(_UnsupportedError), contextlib.ExitStack() as stack:
+                stack.callback(recovered)  # the watch may be cancelled
                 async with contextlib.aclosing(start(self._client, kind, namespace, fields=fields)) as stream:
                     async for changes in stream:
                         note(changes)
@@ -258,6 +252,10 @@ class ServiceCache:
                         if is_news:
                             self._changed()
             await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
+
+    def _end_interruption(self, watch: object) -> None:
+        if self.interruptions.pop(watch, None):
+            self._changed()
 
     def _note_services(self, changes: Changes) -> None:
         services = self._services = self._services or {}
@@ -295,7 +293,8 @@ def read_service(item: Object) -> AnnouncedService:
     addresses = [checked for announced in announced_by(item) if (checked := _normalize(announced))]
     # Without a selector, an endpoint is assumed to exist until the Service has an EndpointSlice.
     endpoints = () if spec.get("selector") else ("",)
-    is_local = spec.get("externalTrafficPolicy") == "Local"
+    is_cilium_proxy = endpoints and not _CILIUM_LABELS.isdisjoint(metadata.get("labels") or ())
+    is_local = spec.get("externalTrafficPolicy") == "Local" and not is_cilium_proxy
     name = _name_of(item)
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if kube_proxy_skip_label(item) else ports_of(item)
@@ -330,42 +329,3 @@ def parse_addresses(texts: Iterable[str | None]) -> list[str]:
         with contextlib.suppress(ValueError):
             addresses.append(str(ip_address(text or "")))
     return addresses
-
-
-def write_snapshot(file: Path, snapshot: Snapshot) -> None:
-    """Stores a snapshot for a start without the API server. If the disk is full, the previous one stays."""
-    with contextlib.suppress(OSError):
-        if snapshot.services:
-            # COMPAT(0.6.0, stored): that release ignores the last two elements, and uses `local` mode.
-            services = [(it.name, without_layer2(it.addresses), *it[2:-1]) for it in snapshot.services]
-            backends = {service.name: service.backends for service in snapshot.services}
-            layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
-            # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
-            content = json.dumps(
-                [services, {}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
-            )
-            files.replace(file, content.encode(), 0o600)
-        else:
-            file.unlink(missing_ok=True)
-
-
-def read_snapshot(file: Path) -> Snapshot | None:
-    """Returns the snapshot that `write_snapshot` stored, or None if the file cannot be read."""
-    try:
-        stored: Any = json.loads(file.read_bytes())
-        layer2 = set(stored[5] if stored[5:] else ())
-        services = [
-            AnnouncedService(name, with_layer2((Announced(*entry) for entry in addresses), layer2), *more)
-            for name, addresses, *more in stored[0]
-        ]
-        backends = stored[6] if stored[6:] else {}
-        services = [
-            it._replace(announcers=announcers_from(it.announcers), backends=backends.get(it.name, 0))
-            for it in services
-        ]
-        # COMPAT(0.1.0, stored): that release stored none of these three fields.
-        servers, hosts, calico = (*stored[2:], (), (), ())[:3]
-        pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
-        return Snapshot(services, servers and parse_addresses(servers), dict(hosts) or pods, tuple(calico))
-    except (OSError, ValueError, TypeError, LookupError, AttributeError):
-        return None

@@ -21,11 +21,13 @@ from typing import NamedTuple
 from zlib import crc32
 
 from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Address, Link, Network, NodeProfile
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.kubernetes.services.layout import Layout
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
+from weaveipam.daemon.kubernetes.services.ranking import Verdicts
 from weaveipam.kube.service_status import Announcers
 
 OTHER_DEVICES_MAX = 16
@@ -44,8 +46,13 @@ class Rule(NamedTuple):
     entries: tuple[Announcers, ...] = (Announcers(),)
     is_fast: bool = False
     """Whether the address's pool has the setting `fast_failover`."""
-    is_layer2: bool = False
-    """Whether the mode is `layer2`, which also finds the interfaces on which a node has no address."""
+    mode: str = ""
+    version: int = 0
+
+    @property
+    def is_layer2(self) -> bool:
+        """Whether the mode is `layer2`, which also finds the interfaces on which a node has no address."""
+        return self.mode == "layer2"
 
     @property
     def labels(self) -> str:
@@ -190,6 +197,7 @@ class Segment(NamedTuple):
     """
     cordoned: frozenset[str]
     """The subset of `nodes` that the election avoids, because they may be shut down soon."""
+    verdicts: Verdicts
     is_assumed: bool = False
     """Whether no node's address or route shows where the segment is, so that `devices` are the uplinks."""
 
@@ -273,6 +281,7 @@ class Candidates:
                 return None
             names |= (before.steady ^ after.steady) | (before.cordoned ^ after.cordoned)
             names.update(name for name, _ in before.devices.items() ^ after.devices.items())
+            names.update(name for name, _ in before.verdicts.faults.items() ^ after.verdicts.faults.items())
         return names
 
     def _segment(self, rule: Rule, networks: tuple[Network, ...] | None) -> Segment:
@@ -341,16 +350,26 @@ class Candidates:
             if not (silent and has_any(self._layouts[name].stand_ins.get(device, links[name]), silent))
         )
         allowed = frozenset(name for name in included if links[name].state != "down")
-        steady = (name for name in responsive if nodes[name].is_ready and links[name].state == "up")
+        steady = frozenset(name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
         supports_incumbents = all(nodes[name].terms is not None for name in up)
         cordoned = frozenset(name for name in up if nodes[name].is_cordoned)
         # COMPAT(0.6.0, running): that release would not take an address that the hash gives to such a node.
         if cordoned and not all(nodes[name].avoids_cordoned for name in up):
             cordoned = frozenset()
+        verdicts = Verdicts(self._faults_on(rule, links), steady, responsive)
         return Segment(
-            up, frozenset(up), responsive, frozenset(steady), allowed, why_none, supports_incumbents, cordoned
+            up, frozenset(up), responsive, steady, allowed, why_none, supports_incumbents, cordoned, verdicts
         )
+
+    def _faults_on(self, rule: Rule, links: Mapping[str, Link]) -> dict[str, tuple[Fault, ...]]:
+        """Returns the verdict on each of these links that is unfit for a rule's addresses, by node name."""
+        covering = {
+            name: tuple(fault for fault in faults if fault.covers(links[name].name, rule.version, rule.mode))
+            for name, faults in self._presence.faults.items()
+            if name in links and self._presence.supports_verdicts
+        }
+        return {name: faults for name, faults in covering.items() if faults}
 
 
 def _best_links(entries: Iterable[tuple[str, Link]]) -> dict[str, Link]:

@@ -16,6 +16,7 @@ eligible. Otherwise, rendezvous hashing chooses a node, preferably one with a re
 - A *term* is a counter that each takeover increments. Among several incumbents, the highest term wins (see
   `terms`).
 - A *segment* is a layer 2 network, with the candidate nodes on it (see `candidates`).
+- A node is *unfit* if its profile has a fault that covers the address (see `verdict`).
 """
 
 from __future__ import annotations
@@ -27,9 +28,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cached_property
 from ipaddress import IPv6Network
+from itertools import islice
 from typing import NamedTuple, TypeVar
 
+from weaveipam.client import responses
 from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.core.protocol.fitness import API
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import (
     EXCLUDED_ADVICE,
@@ -51,6 +55,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 SUBNETS_MAX = 64
 """The most subnets whose reserved addresses are reported, because each node may have a subnet of its own."""
+UNFIT_MAX = 20
+"""The most faults that are listed, because all nodes may have the same one."""
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 
@@ -135,6 +141,8 @@ class NodeElection:
         """Returns how this view differs from an earlier one, or None if that may affect every choice."""
         if self._unknown.nodes or earlier._unknown.nodes or not self._rules.has_ranges_of(earlier._rules):
             return None
+        if self.presence.is_stale != earlier.presence.is_stale:
+            return None
         nodes = self._candidates.changed_nodes(earlier._candidates)
         if nodes is None or not self._unknown.has_subnets_of(earlier._unknown):
             return None
@@ -157,9 +165,9 @@ class NodeElection:
         """
         Returns the only nodes whose changes can alter a choice, or None if any node's can.
 
-        An ordinary local address is with a steady node that is an incumbent, or else has an endpoint. Only
-        another holder, or another node with an endpoint, can then take it. A remote address is announced
-        while one candidate remains.
+        An ordinary local address is with a steady node that can serve it as an incumbent, or else is fit and
+        has an endpoint. Only another holder, or another node with an endpoint, can then take it. A remote
+        address is announced while one candidate remains.
         """
         address = parse_address(choice.address)
         if choice.address in self._owners or address in self._roles:
@@ -169,6 +177,8 @@ class NodeElection:
             return ()
         rule = self._rule_of(choice, services)
         if choice.mode == "remote":
+            if self._me in self.presence.faults:
+                return None
             if choice.here:
                 return (self._me,)
             witness = next(iter(self._remote_candidates(address, rule, services)), None)
@@ -178,8 +188,8 @@ class NodeElection:
             return None
         holders = self._terms.get(choice.address, {})
         if node in self._incumbents(holders, segment, services):
-            return tuple(holders)
-        return (*holders, *endpoints) if node in endpoints else None
+            return None if segment.verdicts.breaking(node, choice.address, services) else tuple(holders)
+        return (*holders, *endpoints) if node in endpoints and node in segment.verdicts.fit else None
 
     def rival_terms(self, addresses: Iterable[str]) -> dict[str, int]:
         """Returns the highest term among the other nodes for each of these addresses that they hold."""
@@ -210,6 +220,22 @@ class NodeElection:
     def responding_in_process(self) -> list[str]:
         """The nodes whose kernels cannot respond for `layer2` addresses."""
         return sorted(name for name, node in self._profiles.items() if node.responds_in_process)
+
+    @cached_property
+    def unfit(self) -> list[responses.UnfitLink]:
+        """The first faults of the live nodes, in the format of the HTTP API."""
+        faults = ((name, it) for name, found in sorted(self.presence.faults.items()) for it in found)
+        return [
+            {"node": name, "device": it.device, "version": it.version, "kind": it.kind, "why": it.why}
+            for name, it in islice(faults, UNFIT_MAX)
+        ]
+
+    def is_unheld(self, choice: NodeChoice) -> bool:
+        """Returns whether the elected node should hold an address, but its profile shows that it does not."""
+        if self.presence.is_stale or choice.node != choice.chosen or choice.node not in self._profiles:
+            return False
+        terms = self._profiles[choice.node].terms
+        return terms is not None and choice.address not in terms
 
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
         """
@@ -256,13 +282,16 @@ class NodeElection:
     def _circles(self) -> Circles:
         return Circles(self._me, self._cluster, self.presence, self._layouts)
 
+    def mode_of(self, announced: Announced) -> str:
+        """Returns the mode of an address, with `auto` resolved."""
+        if announced.mode != "auto":
+            return announced.mode
+        networks = self._candidates.networks_of(parse_address(announced.address))
+        return "local" if networks or self._unknown.segment_of(announced) else "remote"
+
     def choose(self, announced: Announced, services: Sequence[AnnouncedService]) -> NodeChoice:
         """Returns the choice for one address, which all of `services` share. They are sorted by name."""
-        address = parse_address(announced.address)
-        mode = announced.mode
-        if mode == "auto":
-            is_local = self._candidates.networks_of(address) or self._unknown.segment_of(announced)
-            mode = "local" if is_local else "remote"
+        address, mode = parse_address(announced.address), self.mode_of(announced)
         names = [service.name for service in services]
         choice = NodeChoice(
             announced.address, names, mode, announced.length, announced.skips_dad, _combined_ports(services)
@@ -287,13 +316,21 @@ class NodeElection:
             return choice._replace(
                 node=node, chosen=node, announced=True, why=_explain_choice(node, services)
             )
+        if self.presence.is_stale:
+            services = self._assume_endpoints(choice.address, services)
         return self._choose_local(choice, rule, services)
+
+    def _assume_endpoints(self, address: str, services: Sequence[AnnouncedService]) -> list[AnnouncedService]:
+        """Makes the holders that know the current endpoints eligible, so that this node does not compete."""
+        holders = [name for name in self._terms.get(address, ()) if API in self._profiles[name].prerequisites]
+        return [it._replace(endpoints=[*it.endpoints, *holders]) if it.is_local else it for it in services]
 
     def has_substitute(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> bool:
         """
         Returns whether an address falls to this node, although one with a healthy kube-proxy could take it.
 
         This node's own failure for the address is ignored, so declining it does not alter the result.
+        COMPAT(0.7.0, running): only `declining` needs this.
         """
         address, rule = parse_address(choice.address), self._rule_of(choice, services)
         is_taken = choice.owner or address in self._roles or choice.chosen in self._unknown.nodes
@@ -313,8 +350,9 @@ class NodeElection:
         return is_elected and any(name in self.presence.proxying and name not in failed for name in nodes)
 
     def _rule_of(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> Rule:
-        rule = self._rules.of(parse_address(choice.address), services[0].announcers)
-        return rule._replace(is_layer2=choice.mode == "layer2")
+        address = parse_address(choice.address)
+        rule = self._rules.of(address, services[0].announcers)
+        return rule._replace(mode=choice.mode, version=address.version)
 
     def _choose_for_node_address(
         self, choice: NodeChoice, owner: str, services: Sequence[AnnouncedService]
@@ -375,9 +413,10 @@ class NodeElection:
         self, segment: Segment, address: str, services: Sequence[AnnouncedService], failed: Collection[str]
     ) -> str | None:
         """Returns the best node of a segment for an address, apart from the `failed` ones, or None."""
-        ranks = (segment.steady, segment.responsive, segment.nodes)
-        eligible = (nodes.difference(failed) if failed else nodes for nodes in ranks)
         incumbents = self._incumbents(self._terms.get(address, {}), segment, services)
+        by_fitness = segment.verdicts.ranks(address, services, incumbents)
+        ranks = (*by_fitness, segment.steady, segment.responsive, segment.nodes)
+        eligible = (nodes.difference(failed) if failed else nodes for nodes in ranks)
         return elect_node(address, services, eligible, incumbents, segment.cordoned)
 
     def _incumbents(
@@ -411,6 +450,7 @@ class NodeElection:
         has_failed = holder in self._failures.get(parse_address(address), {})
         if (
             has_failed
+            or (node in segment.verdicts.fit and segment.verdicts.breaking(holder, address, services))
             or holder not in segment.allowed
             or not (is_profile_late or holder in self.presence.absent)
         ):
@@ -450,8 +490,10 @@ class NodeElection:
             return choice._replace(
                 node=holder, why=f"it answers for the address, and {node} is isolated from the other daemons"
             )
-        why = _explain_choice(node, services) + (f". {holder} also answers for it" if holder else "")
-        return choice._replace(node=node, here=is_me, why=why, second=holder)
+        fault = segment.verdicts.breaking(node, choice.address, services)
+        why = f"{node} {fault.why}, but no fit node is eligible" if fault else _explain_choice(node, services)
+        why += f". {holder} also answers for it" if holder else ""
+        return choice._replace(node=node, here=is_me, why=why, second=holder, is_broken=bool(fault))
 
     def _choose_remote(
         self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
@@ -469,6 +511,10 @@ class NodeElection:
         why = f"{which} have it" + (f", if they have the labels {rule.labels}" if rule.labels else "")
         if self._me in self._profiles and self._profiles[self._me].is_excluded:
             why = f"this node has the label {EXCLUDED}"
+        verdicts = self._candidates.remote(rule).verdicts
+        fault = verdicts.breaking(self._me, choice.address, services)
+        if fault and self._me in nodes and not verdicts.fit.isdisjoint(nodes):
+            return choice._replace(announced=True, why=f"this node {fault.why}")
         return choice._replace(here=self._me in nodes, announced=True, why=why)
 
     def _explain_no_node(self, address: Address, services: Sequence[AnnouncedService]) -> str:

@@ -27,18 +27,21 @@ from weaveipam.core.protocol.requests.status import (
     MemberList,
     ServicePools,
 )
-from weaveipam.daemon.kubernetes.services.cache import (
-    FILE_NAME,
-    ServiceCache,
-    Snapshot,
-    read_snapshot,
-    write_snapshot,
-)
+from weaveipam.daemon.kubernetes.services.cache import ServiceCache
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.proxy_watch import ProxyWatch
+from weaveipam.daemon.kubernetes.services.snapshot import (
+    FILE_NAME,
+    PREREQUISITES_FILE,
+    Snapshot,
+    read_prerequisites,
+    read_snapshot,
+    write_prerequisites,
+    write_snapshot,
+)
 from weaveipam.kube.client import Client
 
 PAUSE_FACTOR = 4
@@ -74,7 +77,7 @@ class ElectionLoop:
         is_cordoned: Callable[[], bool] = lambda: False,
     ) -> None:
         self._file = data_dir / FILE_NAME
-        self._name = name
+        self._prerequisites_file = data_dir / PREREQUISITES_FILE
         self._proxy = ProxyWatch(data_dir)
         self._ask = ask
         self._reported = reported
@@ -90,7 +93,8 @@ class ElectionLoop:
         """The Services from the disk, until the first step has taken them."""
         self._services = ServiceCache(client, self._due.set, known=self._stored or ())
         stored = stored or Snapshot(())
-        self._state = ElectionState(name, stored.hosts, time.monotonic())
+        prerequisites = read_prerequisites(self._prerequisites_file)
+        self._state = ElectionState(name, stored.hosts, time.monotonic(), prerequisites)
         self._report: tuple[NodeProfile | None, float] = None, -math.inf
         """The latest report from `weaveipam routes`, and when it arrived."""
         self._inputs = Inputs(None, None, servers=stored.servers, calico=stored.calico)
@@ -117,9 +121,7 @@ class ElectionLoop:
 
     def findings(self) -> list[Problem]:
         """Returns the faults of this node that keep it from serving Service addresses."""
-        is_used_elsewhere = bool(self._state.results.election.presence.proxying)
-        problems = self._proxy.health.findings(self._name, is_used_elsewhere=is_used_elsewhere)
-        return problems + self._state.links.findings(time.monotonic())
+        return self._state.findings()
 
     def held(self) -> list[tuple[str, AnnouncedService]]:
         """Returns the Service addresses on this node, each with each of its Services."""
@@ -215,18 +217,23 @@ class ElectionLoop:
             await asyncio.sleep(RESTART_S)
 
     async def _store_snapshots(self) -> None:
+        stored: Mapping[str, bool] = read_prerequisites(self._prerequisites_file)
         while await self._needs_store.wait():
             async with self._stepped:
                 self._needs_store.clear()
                 services, inputs = [*self._state.results.services.values()], self._inputs
                 snapshot = Snapshot(services, inputs.servers, self._state.hosts, inputs.calico)
-            await asyncio.to_thread(write_snapshot, self._file, snapshot)
+            if inputs.services is not None:
+                await asyncio.to_thread(write_snapshot, self._file, snapshot)
+            if stored != self._state.prerequisites:
+                stored = self._state.prerequisites
+                await asyncio.to_thread(write_prerequisites, self._prerequisites_file, stored)
             await asyncio.sleep(STORE_S)
 
     async def _run_election(self) -> float:
         """Runs one step of the election and publishes its outcome. Returns when the next step is due."""
         state, last = self._state, self._inputs
-        inputs, hosts = await self._read_inputs(), state.hosts
+        inputs, hosts, prerequisites = await self._read_inputs(), state.hosts, state.prerequisites
         async with self._stepped:
             outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
             self._inputs, self._stored = inputs, None
@@ -235,6 +242,8 @@ class ElectionLoop:
             self._stepped.notify_all()
         has_changed = inputs.services or (inputs.servers, inputs.calico) != (last.servers, last.calico)
         if inputs.services is not None and (has_changed or hosts is not state.hosts):
+            self._needs_store.set()
+        if prerequisites != state.prerequisites:
             self._needs_store.set()
         outages = state.table.outages()
         self._outage_count = None if outages is None else len(outages)
@@ -259,10 +268,11 @@ class ElectionLoop:
             is_cordoned=self._is_cordoned(),
             node_addresses=self._reported(),
             is_enabled=is_enabled,
-            last_error=self._services.last_error,
+            last_error=self._services.last_error or min(self._services.interruptions.values(), default=""),
             servers=servers,
             calico=last.calico if calico is None else tuple(calico),
-            proxy=self._proxy.health.status,
+            proxies=self._proxy.statuses,
+            is_watching=self._services.is_watching,
         )
 
     def _take_changes(self) -> tuple[Mapping[str, AnnouncedService | None] | None, Sequence[str]]:
@@ -271,7 +281,8 @@ class ElectionLoop:
         if changes is None:
             return self._stored if self._inputs.services is None else {}, self._inputs.servers
         services = {name: item for name, item in changes.services.items() if item != known.get(name)}
-        self._proxy.health.note_services(services, self._stored or known, time.monotonic())
+        for health in self._proxy.health.values():
+            health.note_services(services, self._stored or known, time.monotonic())
         return services, changes.servers
 
     def _will_have_services(self, changes: Mapping[str, AnnouncedService | None]) -> bool:

@@ -23,21 +23,26 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from weaveipam.client.responses import CalicoDetection
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.fitness import API, KUBE_PROXY
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
 from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
+from weaveipam.daemon.kubernetes.services.declining import decline
 from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.election_timers import ElectionTimers
 from weaveipam.daemon.kubernetes.services.layout import Layout, canonical, layouts_of
 from weaveipam.daemon.kubernetes.services.link_health import LinkHealth
 from weaveipam.daemon.kubernetes.services.members import Members
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.prerequisites import find_losses, remember
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, DaemonPod, with_relevant_conflicts
-from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus
+from weaveipam.daemon.kubernetes.services.proxy_health import ProxyStatus, proxy_in_use
 from weaveipam.daemon.kubernetes.services.results import ElectionResults
 from weaveipam.daemon.kubernetes.services.terms import BASE, advance_terms
+from weaveipam.daemon.kubernetes.services.verdict import Evidence, OwnVerdict
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 
 
@@ -64,7 +69,9 @@ class Inputs(NamedTuple):
     servers: Sequence[str] = ()
     """The addresses of the API server."""
     calico: Sequence[CalicoDetection] = ()
-    proxy: ProxyStatus = ProxyStatus()
+    proxies: Sequence[ProxyStatus] = ()
+    is_watching: bool = True
+    """Whether the daemon receives the changes to Services."""
 
 
 class Outcome(NamedTuple):
@@ -101,20 +108,27 @@ class ElectionState:
         name: The name of the daemon.
         hosts: The address of each member with a profile, from the stored `Snapshot`.
         now: The time at which the daemon starts.
+        prerequisites: The last value of that attribute in the previous process.
     """
 
-    def __init__(self, name: str, hosts: Mapping[str, str], now: float) -> None:
+    def __init__(
+        self, name: str, hosts: Mapping[str, str], now: float, prerequisites: Mapping[str, bool] | None = None
+    ) -> None:
         self._name = name
         self.hosts = hosts
         """The address of each member with a profile. The stored value stays until the members are known."""
         self.table = AnnouncementTable(Summary(name, known=False))
         """The result of the latest step."""
         self.results = ElectionResults(name)
-        self.links = LinkHealth(name)
+        self.prerequisites = prerequisites or {}
+        """Whether the host still has each prerequisite that it has ever had."""
+        self._links = LinkHealth()
+        self._verdict = OwnVerdict(name)
+        self._proxy = ProxyStatus()
         self._watched: Sequence[WatchedLink] = ()
         """The links of other hosts that this node probes, as of the latest step."""
         self._declined: Mapping[Address, str] = {}
-        """The addresses that this node leaves to others because its kube-proxy has failed."""
+        """The addresses that this node leaves to others while some daemon ignores verdicts."""
         self._members = Members()
         self._timers = ElectionTimers(now)
         self._profiles_when_deaf: Mapping[str, bytes] = {}
@@ -127,8 +141,8 @@ class ElectionState:
         """The pools and announcers of the latest step, and their rules."""
         self._own: NodeProfile | None = None
         """This node's profile as the election uses it. While it is None, the published profile applies."""
-        self._encoded: tuple[NodeProfile | None, bytes] = None, b""
-        """This node's complete profile, and its encoded form."""
+        self._encoded: tuple[object, bytes] = None, b""
+        """What this node's profile was last encoded from, and the result."""
         self._held: frozenset[Address] = frozenset()
         self._terms: Mapping[str, int] | None = None
         """The term of each address in `_held`. None until `weaveipam routes` has reported."""
@@ -143,15 +157,15 @@ class ElectionState:
         # Members publish their profiles only once they may watch Services, so the discovery starts then.
         timers.note_members(len(members.hosts) if inputs.is_enabled else 0, now)
         timers.note_readiness(now, is_ready=inputs.is_ready)
+        timers.note_watch(now, is_watching=inputs.is_watching)
         timers.note_report(inputs.reported_at)
         own = self._own_profile(inputs, now) if inputs.is_enabled else None
         view = self._view_of(inputs, own, now)
         self._update_election(view, changed)
-        if own is not None:
-            own = self.links.apply(own, self._watched, self.results.election.presence, now)
+        own = self._judge(own, inputs, now)
         profile = self._update_own(own, view.rules, inputs)
         self._update_election(view, [self._name])
-        if (declined := self._find_declined(own, inputs.proxy)) != self._declined:
+        if (declined := self._find_declined(own)) != self._declined:
             self._declined = declined
             profile = self._update_own(own, view.rules, inputs)
             self._update_election(view, [self._name])
@@ -169,17 +183,43 @@ class ElectionState:
         """
         return bool(self.results.services) and self._timers.accept_repeated_report(self.table.version, now)
 
-    def _find_declined(self, own: NodeProfile | None, proxy: ProxyStatus) -> Mapping[Address, str]:
-        if own is None or not self._prefers_others(proxy):
-            return {}
-        return proxy.decline(self.results.substitutable(self._declined), own)
+    def findings(self) -> list[Problem]:
+        """Returns the faults that keep this node from serving addresses. Another thread may call it."""
+        return self._verdict.findings(self.results.forwarding)
 
-    def _prefers_others(self, proxy: ProxyStatus) -> bool:
-        """Returns whether kube-proxy is failing on this node, but healthy on another."""
-        return proxy.is_failing and bool(self.results.election.presence.proxying)
+    def _judge(self, own: NodeProfile | None, inputs: Inputs, now: float) -> NodeProfile | None:
+        """Collects the evidence of all detectors, and returns this node's profile with the verdict."""
+        if own is None:
+            self._verdict.update((), now)
+            return None
+        presence = self.results.election.presence
+        own = self._links.apply(own, self._watched, presence, now)
+        self._proxy = proxy = proxy_in_use(inputs.proxies, presence.elsewhere)
+        self.prerequisites = remember(self.prerequisites, own.local.observed)
+        known = {**self.prerequisites, API: now < self._timers.watching_until, proxy.name: proxy.is_healthy}
+        evidence = [
+            *map(Evidence, own.local.evidence),
+            *self._links.evidence(now),
+            *find_losses(known, presence.elsewhere),
+        ]
+        if proxy.is_failing:
+            outdated = proxy.outdated if proxy.name in presence.elsewhere else ()
+            broken = self.results.addresses_to_give_up(outdated, own.local.held, is_confirmed=proxy.is_down)
+            evidence.append(proxy.evidence(broken))
+        return own._replace(
+            faults=self._verdict.update(evidence, now),
+            prerequisites=tuple(sorted(filter(known.get, known))),
+            has_kube_proxy=known.get(KUBE_PROXY, False),
+        )
+
+    def _find_declined(self, own: NodeProfile | None) -> Mapping[Address, str]:
+        if own is None or self.results.election.presence.supports_verdicts:
+            return {}
+        return decline(self.results.substitutable(self._declined), own)
 
     def _wake_at(self, now: float) -> float:
-        deadlines = self._members.due_at, *self._timers.deadlines, *self.links.deadlines
+        deadlines = [self._members.due_at, self.results.due_at]
+        deadlines += (at for part in (self._timers, self._links, self._verdict) for at in part.deadlines)
         return min((at for at in deadlines if at > now), default=math.inf)
 
     def _own_profile(self, inputs: Inputs, now: float) -> NodeProfile | None:
@@ -193,7 +233,6 @@ class ElectionState:
                 is_holding=report.is_holding and now < self._timers.holding_until,
                 is_cordoned=inputs.is_cordoned,
                 avoids_cordoned=True,
-                has_kube_proxy=inputs.proxy.is_healthy,
             )
         if now < self._timers.starting_until:
             return None
@@ -290,8 +329,9 @@ class ElectionState:
         own = own._replace(failures={**own.failures, **self._declined})
         own = rules.apply_to_profile(own, dict(inputs.pools.labels))
         own = own._replace(terms=self._update_terms(own, has_report=inputs.report is not None))
-        if own != self._encoded[0]:
-            self._encoded = own, encode_profile(own, CONTENT_BYTES_MAX)
+        is_current = self.results.election.presence.supports_verdicts
+        if (own, is_current) != self._encoded[0]:
+            self._encoded = (own, is_current), encode_profile(own, CONTENT_BYTES_MAX, may_compress=is_current)
             published = decode_profile(self._encoded[1]) or own
             # Use the profile as the other daemons see it, so that all choose the same node. A node that still
             # holds addresses counts as ready, because the others wait for it.
@@ -345,7 +385,7 @@ class ElectionState:
             why = "weaveipam routes does not run on this node"
         changes = {
             address: None if result is None else (result.position, result.choice.document())
-            for address, result in results.elect().items()
+            for address, result in results.elect(now).items()
         }
         self._watched = results.watched()
         summary = unknown._replace(
@@ -355,7 +395,8 @@ class ElectionState:
             watched=[link.document() for link in self._watched],
             calico=inputs.calico,
             responding_in_process=results.election.responding_in_process,
-            checks_proxy_rules=self._prefers_others(inputs.proxy) and not inputs.proxy.is_healthy,
+            checks_proxy_rules=self._proxy.name == KUBE_PROXY,
+            unfit=results.election.unfit,
         )
         self.table.update(summary, changes)
 
@@ -365,7 +406,8 @@ def _interim_profile(published: bytes, *, is_ready: bool) -> bytes:
     last = decode_profile(published)
     if last is None or is_ready or not last.is_ready:
         return published
-    return encode_profile(last._replace(is_ready=False), CONTENT_BYTES_MAX)
+    was_compressed = not published.startswith(b"{")
+    return encode_profile(last._replace(is_ready=False), CONTENT_BYTES_MAX, may_compress=was_compressed)
 
 
 def _nodes_of(

@@ -28,6 +28,8 @@ That process reports at least every 30 seconds, and the addresses that it adds h
 """
 UNREADY_GRACE_S = 60.0
 """Seconds for which a node keeps its addresses while its pod is not ready, as during an upgrade."""
+UNWATCHED_S = 5.0
+"""Seconds without a watch of the Services after which other nodes are told. A reconnection is quicker."""
 
 
 class ElectionTimers:
@@ -40,6 +42,8 @@ class ElectionTimers:
         """Until when the nodes without a profile count as alive."""
         self.holding_until = math.inf
         """Until when the node may keep its addresses, because its pod is not ready."""
+        self.watching_until = math.inf
+        """Until when the Services count as current, although they are not being watched."""
         self._reported_at = -math.inf
         self._delivered: str | None = ""
         """The version of the response to the latest report, or None until that response exists."""
@@ -53,7 +57,8 @@ class ElectionTimers:
     @property
     def deadlines(self) -> tuple[float, ...]:
         """The times at which the election may change although its inputs do not."""
-        return self.starting_until, self.discovering_until, self.holding_until, self.routes_down_at
+        periods = self.starting_until, self.discovering_until, self.holding_until, self.watching_until
+        return *periods, self.routes_down_at
 
     def note_members(self, count: int, now: float) -> None:
         """Starts the discovery period once members are known. While they are, it can only get shorter."""
@@ -63,6 +68,10 @@ class ElectionTimers:
     def note_readiness(self, now: float, *, is_ready: bool) -> None:
         """Starts or ends the grace period of a pod that is not ready."""
         self.holding_until = math.inf if is_ready else min(self.holding_until, now + UNREADY_GRACE_S)
+
+    def note_watch(self, now: float, *, is_watching: bool) -> None:
+        """Starts or ends the grace period of a daemon that receives no changes to Services."""
+        self.watching_until = math.inf if is_watching else min(self.watching_until, now + UNWATCHED_S)
 
     def note_report(self, reported_at: float) -> None:
         """Notes the time of the latest report. If the report is new, the next result is its response."""

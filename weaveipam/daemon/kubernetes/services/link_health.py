@@ -6,34 +6,29 @@ this node's probe results with those that other nodes publish. It performs no I/
 
 - A watcher reports a live node's link as *cut off* if it does not respond, although another neighbour does.
 - A link is *dead* if it is reported as cut off, and its own node hears nobody on it either. That node
-  publishes the link as `recovering`, which the election of every release ranks last, but still probes.
+  cannot even announce there, so it also publishes the link as `recovering`, which ranks below unfit links.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.fitness import LINK_DEAD, Fault
 from weaveipam.core.protocol.node_profile import Address, LocalReport, NodeProfile
 from weaveipam.daemon.kubernetes.services.presence import Presence
+from weaveipam.daemon.kubernetes.services.verdict import CAUSES, Evidence
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 
-KIND = "service-link-dead"
 CONFIRM_S = 3.0
 """Seconds for which the evidence must last, because nodes notice the end of an outage at different times."""
 MEMORY_S = 120.0
 """Seconds for which a node remembers that its link was reported as cut off, because watchers restart."""
-REPORT_S = 20.0
-"""Seconds for which the evidence must last before `weaveipam check` reports the link."""
-_DETAIL = (
-    "No neighbour responds on {device} of {node}, although the link is up and the other nodes are running. "
-    "{effect}. Check the VLANs of the switch port, and any bond or bridge below {device}"
-)
-_DEAD = "The segment works for the other nodes, so this node leaves its Service addresses to them"
-_UNDECIDED = "The fault can also be in the links of the other nodes, so Services there may be unreachable"
+_UNHEARD = "gets no response from any neighbour on {}, although the link is up"
+_DEAD = f"{_UNHEARD} and the segment works for the other nodes"
+_UNDECIDED = f"{_UNHEARD} and the other nodes are running, so either its link or theirs passes no traffic"
 
 
 @dataclass(slots=True)
@@ -42,14 +37,14 @@ class _LinkState:
 
     silent: set[Address] = field(default_factory=set)
     """The watched nodes that have stopped responding according to gossip, and have not been heard since."""
-    faulty_since: float = math.inf
-    """Since when the link has heard none of the running nodes, although probes are known to have worked."""
+    is_faulty: bool = False
+    """Whether the link hears none of the running nodes, although probes are known to have worked."""
     dead_at: float = math.inf
     """When the link starts to count as dead."""
     cut_off_until: float = -math.inf
     """Until when a watcher's report that the link is cut off applies. Any response refutes the report."""
 
-    def update_verdict(self, now: float, *, is_reported: bool, hears: bool, hears_nobody: bool) -> None:
+    def update_times(self, now: float, *, is_reported: bool, hears: bool, hears_nobody: bool) -> None:
         """Updates the last two times. Just after a start, neither `hears` nor `hears_nobody` is true."""
         if hears:
             self.cut_off_until = -math.inf
@@ -64,10 +59,9 @@ class _LinkState:
 
 
 class LinkHealth:
-    """The state of the links on which the node `me` probes its neighbours."""
+    """The state of the links on which this node probes its neighbours."""
 
-    def __init__(self, me: str) -> None:
-        self._me = me
+    def __init__(self) -> None:
         self._links: dict[str, _LinkState] = {}
 
     @property
@@ -75,15 +69,14 @@ class LinkHealth:
         """The times at which `apply` may have a new result for the same arguments."""
         return [at for state in self._links.values() for at in (state.dead_at, state.cut_off_until)]
 
-    def findings(self, now: float) -> list[Problem]:
-        """Returns a finding for each link that hears nobody. Another thread may call it."""
-        problems = []
+    def evidence(self, now: float) -> Iterator[Evidence]:
+        """Yields the evidence against each link that hears nobody."""
         for device, state in self._links.items():
-            if now >= state.faulty_since + REPORT_S:
-                effect = _DEAD if now >= state.dead_at else _UNDECIDED
-                detail = _DETAIL.format(device=device, node=self._me, effect=effect)
-                problems.append(Problem(KIND, detail, device))
-        return problems
+            if state.is_faulty and now >= state.dead_at:
+                yield Evidence(Fault(LINK_DEAD, _DEAD.format(device), "broken", device))
+            elif state.is_faulty:
+                fault = Fault(LINK_DEAD, _UNDECIDED.format(device), device=device)
+                yield Evidence(fault, delay_s=CAUSES[LINK_DEAD].confirm_s)
 
     def apply(
         self, own: NodeProfile, probed: Iterable[WatchedLink], presence: Presence, now: float
@@ -112,13 +105,11 @@ class LinkHealth:
         is_reported, is_accused = source in presence.cut_off, source in presence.unresponsive
         hears_nobody = all(address in local.unheard for address in neighbours)
         hears = any(address in local.heard for address in neighbours)
-        state.update_verdict(now, is_reported=is_reported, hears=hears, hears_nobody=hears_nobody)
+        state.update_times(now, is_reported=is_reported, hears=hears, hears_nobody=hears_nobody)
         is_dead = now >= state.dead_at
         has_live_neighbour = any(link.node in presence.live for link in neighbours.values())
-        if hears_nobody and has_live_neighbour and (is_dead or is_accused or device in local.isolated):
-            state.faulty_since = min(state.faulty_since, now)
-        else:
-            state.faulty_since = math.inf
+        has_worked = is_dead or is_accused or device in local.isolated
+        state.is_faulty = hears_nobody and has_live_neighbour and has_worked
         # A restarted watcher learns from gossip that its probes used to work. Two nodes without a witness
         # cannot tell whose link has failed, so they report each other, and both announce.
         state.silent = {

@@ -47,7 +47,7 @@ class NodeChoice(NamedTuple):
     here: bool = False
     why: str = ""
     announced: bool = False
-    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode"] = ""
+    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode", "NotHeld"] = ""
     chosen: str | None = None
     device: str | None = None
     owner: str | None = None
@@ -56,6 +56,8 @@ class NodeChoice(NamedTuple):
     is_fast: bool = False
     rechecks: bool = False
     other_devices: Sequence[str] = ()
+    is_broken: bool = False
+    """Whether `node` cannot serve the address. The HTTP API shows this only in `why`."""
 
     def document(self) -> responses.Announcement:
         """Returns the choice in the format of the HTTP API."""

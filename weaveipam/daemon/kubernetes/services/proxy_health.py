@@ -1,34 +1,29 @@
 """
-Decides from kube-proxy's health checks which Services this node can still serve. This module performs no I/O.
+Decides from a proxy's health checks which Services this node can still serve. This module performs no I/O.
 
-The rules of a failed kube-proxy stay in the kernel and keep forwarding. They are *outdated* only for the
-Services that have changed since kube-proxy last worked.
-
-A node *declines* an address by publishing a failure for it, which the election of every release respects.
-Once another node holds the address, that node is the incumbent, and the failure is withdrawn.
+The *proxy* is kube-proxy or, on a node without it, the Cilium agent. The rules of a failed proxy stay in the
+kernel and keep forwarding. They are *outdated* only for the Services that have changed since it last worked.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping
-from ipaddress import ip_address
+from collections.abc import Collection, Container, Iterable, Mapping
 from typing import Literal, NamedTuple, TypeAlias
 
-from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.node_profile import CONFLICTS_MAX, Address, NodeProfile
-from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
+from weaveipam.core.protocol.fitness import CILIUM, KUBE_PROXY, PROXY_DOWN, Fault
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.verdict import Evidence
 
 Response: TypeAlias = Literal["healthy", "closed", "hung", "stuck"]
-"""The result of a health check. `stuck` means that kube-proxy itself reports that it cannot apply changes."""
+"""The result of a health check. `stuck` means that the proxy itself reports that it cannot apply changes."""
 
-KIND = "kube-proxy-down"
 POLL_S = 2.0
 """Seconds between health checks."""
 UNHEALTHY_S = 10.0
 """Seconds of failed checks after which other nodes are told, so that they move no address to this one."""
 DOWN_S = 45.0
-"""Seconds of failed checks after which kube-proxy counts as down. Replacing its pod takes less time."""
+"""Seconds of failed checks after which the proxy counts as down. Replacing its pod takes less time."""
 RECOVERY_S = 10.0
 """Seconds of passed checks that end a failure, because a crashing kube-proxy passes some after each start."""
 SYNC_S = 1.0
@@ -40,58 +35,58 @@ _SYMPTOMS: Mapping[Response, str] = {
     "hung": "does not respond on its health port",
     "stuck": "reports that it cannot update its rules",
 }
-_DETAIL = (
-    "kube-proxy on {node} {symptom}, so that node does not follow changes to Services. Nodes with a healthy "
-    "kube-proxy take over each Service address whose rules are missing or outdated. See the log of "
-    "kube-proxy, and restart it. If you have removed kube-proxy or moved its health port, delete the file "
-    "kube-proxy in the daemon's data directory, and restart the weaveipam pod"
-)
+_TITLES = {KUBE_PROXY: "kube-proxy", CILIUM: "Cilium agent"}
 
 
 class ProxyStatus(NamedTuple):
-    """The state of this node's kube-proxy. The default stands for a node without one."""
+    """The state of a proxy on this node. The default stands for a node without one."""
 
+    name: str = ""
+    """The proxy as a prerequisite, or empty if it has never responded."""
+    response: Response = "healthy"
     is_healthy: bool = False
-    """Whether kube-proxy works, or has failed for less than `UNHEALTHY_S`."""
-    is_failing: bool = False
-    """Whether the latest check has failed, so that the node should take no new address."""
+    """Whether the proxy works, or has failed for less than `UNHEALTHY_S`."""
     is_down: bool = False
     """Whether the checks have failed for `DOWN_S`, so that addresses may move."""
     outdated: frozenset[str] = frozenset()
     """The names of the Services whose rules are outdated."""
+    has_responded: bool = True
+    """Whether the proxy has responded since this daemon started."""
 
-    def decline(self, choices: Iterable[tuple[NodeChoice, bool]], own: NodeProfile) -> dict[Address, str]:
-        """
-        Returns the failures that a node with a failing kube-proxy adds to its profile `own`.
+    @property
+    def is_failing(self) -> bool:
+        """Whether the node is unfit. A quick restart during which no Service changes needs no gossip."""
+        return self.response != "healthy" and (bool(self.outdated) or not self.is_healthy)
 
-        `choices` come from `ElectionResults.substitutable`. All daemons must know which layer 2 addresses
-        are declined, so those that do not fit into the profile wait until the first ones have moved.
-        """
-        layer2, remote = [], []
-        for choice, was_here in choices:
-            address = ip_address(choice.address)
-            is_broken = address.version in own.local.unproxied or not self.outdated.isdisjoint(
-                choice.services
-            )
-            if address in own.failures:
-                continue
-            if choice.mode == "remote":
-                if is_broken and (self.is_down or not was_here):
-                    remote.append(address)
-            elif address not in own.local.held or (is_broken and self.is_down):
-                layer2.append(address)
-        room = max(CONFLICTS_MAX - len(own.failures), 0)
-        return dict.fromkeys((*layer2[:room], *remote), "its kube-proxy has failed")
+    def evidence(self, broken: Iterable[str]) -> Evidence:
+        """Returns the evidence of a failing proxy, for which the node should give up `broken` addresses."""
+        why = f"does not follow changes to Services, because its {_TITLES[self.name]} "
+        fault = Fault(PROXY_DOWN, why + _SYMPTOMS[self.response], addresses=frozenset(broken))
+        return Evidence(fault, confirm_s=0 if self.is_down else math.inf)
+
+
+def proxy_in_use(proxies: Iterable[ProxyStatus], elsewhere: Container[str]) -> ProxyStatus:
+    """
+    Returns the first proxy that this node is supposed to run, given the prerequisites of the other nodes.
+
+    If a proxy's port has been closed since this daemon started, and the proxy is healthy on no other node
+    either, the cluster has presumably replaced it.
+    """
+    for proxy in proxies:
+        if proxy.name and (proxy.has_responded or proxy.response != "closed" or proxy.name in elsewhere):
+            return proxy
+    return ProxyStatus()
 
 
 class ProxyHealth:
     """
-    The history of kube-proxy's health checks, and of the changes that it had to apply.
+    The history of a proxy's health checks, and of the changes that it had to apply.
 
     `stored` is the last value of `memory` in the previous process, and `now` is the time of the start.
     """
 
-    def __init__(self, stored: Collection[str] | None, now: float) -> None:
+    def __init__(self, name: str, stored: Collection[str] | None, now: float) -> None:
+        self._name = name
         self._was_present = stored is not None
         self._has_responded = False
         self._response: Response = "healthy"
@@ -107,15 +102,17 @@ class ProxyHealth:
         """The input for the election."""
         failed_s, is_failing = self._failed_at - self._failing_since, self._response != "healthy"
         return ProxyStatus(
+            self._name if self._was_present or self._has_responded else "",
+            self._response,
             is_healthy=self._healthy_at > -math.inf and failed_s < UNHEALTHY_S,
-            is_failing=is_failing,
             is_down=is_failing and failed_s >= DOWN_S,
             outdated=self._find_outdated(),
+            has_responded=self._has_responded,
         )
 
     @property
     def memory(self) -> frozenset[str] | None:
-        """The outdated Services, to be stored across restarts. None if kube-proxy has never responded."""
+        """The outdated Services, to be stored across restarts. None if the proxy has never responded."""
         return self._find_outdated() if self._was_present or self._has_responded else None
 
     def _find_outdated(self) -> frozenset[str]:
@@ -149,18 +146,6 @@ class ProxyHealth:
             self._failing_since, self._healthy_at, self._lag_s = math.inf, now, SYNC_S
         if response == "stuck":
             self._lag_s = STUCK_S
-
-    def findings(self, node: str, *, is_used_elsewhere: bool) -> list[Problem]:
-        """
-        Returns a finding if kube-proxy is down.
-
-        If its port has been closed since this daemon started, and no other node has a healthy kube-proxy
-        either, the cluster has presumably replaced kube-proxy.
-        """
-        is_removed = self._response == "closed" and not (self._has_responded or is_used_elsewhere)
-        if is_removed or not self.status.is_down:
-            return []
-        return [Problem(KIND, _DETAIL.format(node=node, symptom=_SYMPTOMS[self._response]))]
 
 
 def _rule_inputs(service: AnnouncedService) -> object:

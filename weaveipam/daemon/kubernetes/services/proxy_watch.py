@@ -1,65 +1,91 @@
-"""Runs the health checks of this node's kube-proxy, and stores what `proxy_health` needs after a restart."""
+"""Runs the health checks of this node's proxy, and stores what `proxy_health` needs after a restart."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+import socket
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from weaveipam.config.cluster_facts import HEALTH_PORT
-from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, Response
+from weaveipam.core.protocol.fitness import CILIUM, KUBE_PROXY
+from weaveipam.daemon.kubernetes.services.proxy_health import POLL_S, ProxyHealth, ProxyStatus, Response
 from weaveipam.system import files
 
-FILE_NAME = "kube-proxy"
-"""The file in the data directory that exists once kube-proxy has responded. It lists outdated Services."""
+PORTS: Mapping[str, int] = {KUBE_PROXY: HEALTH_PORT, CILIUM: 9879}
+"""The health port of each proxy. Cilium comes last, because it can also run beside kube-proxy."""
 TIMEOUT_S = 2.0
 """Seconds to wait for the response to a health check."""
+_SEARCH_ROUNDS = 5
+"""A port that has never responded is checked once in this many rounds."""
+_REQUEST = "GET {} HTTP/1.0\r\nrequire-k8s-connectivity: false\r\n\r\n"
+"""Without the header, which Cilium's own liveness probe sends too, an API server outage fails the check."""
 
 
 class ProxyWatch:
-    """Keeps `health` up to date while `follow` runs."""
+    """
+    Keeps `health` up to date while `follow` runs.
 
-    def __init__(self, data_dir: Path, port: int = HEALTH_PORT) -> None:
-        self._file, self._port = data_dir / FILE_NAME, port
-        self._stored: frozenset[str] | None = None
-        with suppress(OSError):
-            self._stored = frozenset(self._file.read_text(errors="replace").split())
-        self.health = ProxyHealth(self._stored, time.monotonic())
+    Once a proxy has responded, a file with its name in the data directory lists the outdated Services.
+    """
+
+    def __init__(self, data_dir: Path, ports: Mapping[str, int] = PORTS) -> None:
+        self._data_dir, self._ports = data_dir, ports
+        self._stored: dict[str, frozenset[str]] = {}
+        for name in ports:
+            with suppress(OSError):
+                self._stored[name] = frozenset((data_dir / name).read_text(errors="replace").split())
+        self.health = {name: ProxyHealth(name, self._stored.get(name), time.monotonic()) for name in ports}
+
+    @property
+    def statuses(self) -> tuple[ProxyStatus, ...]:
+        """The input for the election."""
+        return tuple(health.status for health in self.health.values())
 
     async def follow(self, is_needed: Callable[[], bool], changed: Callable[[], None]) -> None:
         """
-        Checks kube-proxy until cancelled, and calls `changed` for each new status.
+        Checks the proxies until cancelled, and calls `changed` for each new status.
 
         Unless `is_needed`, the checks pause after the first one that does not fail. That one keeps the first
         Service from changing the profiles of all nodes.
         """
-        for number in itertools.count():
-            status = self.health.status
-            if number == 0 or status.is_failing or is_needed():
-                await self.check()
-            if status != self.health.status:
-                changed()
+        rounds = itertools.count()
+        await self.check()
+        changed()
+        while True:
             await asyncio.sleep(POLL_S)
+            before = self.statuses
+            if is_needed() or any(status.response != "healthy" for status in before):
+                await self.check(searches=next(rounds) % _SEARCH_ROUNDS == 0)
+            if before != self.statuses:
+                changed()
 
-    async def check(self) -> None:
-        """Runs one health check. If the disk is full, the next check stores the result."""
-        self.health.note_response(await check_health(self._port), time.monotonic())
-        memory = self.health.memory
-        if memory is not None and memory != self._stored:
-            with suppress(OSError):
-                await asyncio.to_thread(files.replace, self._file, "\n".join(sorted(memory)).encode(), 0o600)
-                self._stored = memory
+    async def check(self, *, searches: bool = True) -> None:
+        """Checks the proxies up to the one that has responded. Only `searches` includes the unknown ones."""
+        for name, health in self.health.items():
+            if searches or health.status.name:
+                health.note_response(await check_health(self._ports[name]), time.monotonic())
+                await self._store(name, health.memory)
+            if health.status.has_responded:
+                return
+
+    async def _store(self, name: str, memory: frozenset[str] | None) -> None:
+        if memory is not None and memory != self._stored.get(name):
+            with suppress(OSError):  # if the disk is full, the next check tries again
+                content = "\n".join(sorted(memory)).encode()
+                await asyncio.to_thread(files.replace, self._data_dir / name, content, 0o600)
+                self._stored[name] = memory
 
 
 async def check_health(port: int, timeout_s: float = TIMEOUT_S) -> Response:
     """
-    Asks the kube-proxy on this host for its health.
+    Asks a proxy on this host for its health.
 
-    `/healthz` also fails while the Node is about to be deleted, so it is used only for the releases that lack
-    `/livez`. A server that responds unlike kube-proxy counts as a closed port.
+    kube-proxy's `/healthz` also fails while the Node is about to be deleted, so it is used only if there is
+    no `/livez`. A server that responds unlike a proxy counts as a closed port.
     """
     try:
         async with asyncio.timeout(timeout_s):
@@ -68,15 +94,20 @@ async def check_health(port: int, timeout_s: float = TIMEOUT_S) -> Response:
                 status = await _get_status(port, "/healthz")
     except TimeoutError:
         return "hung"
-    except (OSError, ValueError):
-        return "closed"
     if status == b"200":
         return "healthy"
     return "stuck" if status == b"503" else "closed"
 
 
 async def _get_status(port: int, path: str) -> bytes:
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    with closing(writer):
-        writer.write(f"GET {path} HTTP/1.0\r\n\r\n".encode())
-        return (await reader.readline()).partition(b" ")[2][:3]
+    """Returns the status code of a response, or nothing. In an IPv6 cluster, a proxy listens only on ::1."""
+    loop = asyncio.get_running_loop()
+    for family, host in ((socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")):
+        with (
+            suppress(OSError),
+            socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection,
+        ):
+            await loop.sock_connect(connection, (host, port))
+            await loop.sock_sendall(connection, _REQUEST.format(path).encode())
+            return (await loop.sock_recv(connection, 4096)).partition(b" ")[2][:3]
+    return b""

@@ -2,12 +2,53 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from weaveipam.core.protocol.fitness import Fault
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous, without
 
 _choose_by_hash = Rendezvous().first
+
+
+class Verdicts:
+    """
+    The fitness of one segment's nodes. `Segment` describes `steady` and `responsive`.
+
+    `faults` are those of the unfit nodes. All addresses must share the large sets, for `Rendezvous`.
+    """
+
+    def __init__(
+        self, faults: Mapping[str, tuple[Fault, ...]], steady: frozenset[str], responsive: frozenset[str]
+    ) -> None:
+        self.faults = faults
+        self._steady = steady
+        self.fit = steady.difference(faults)
+        effects = {name: {fault.effect for fault in found} for name, found in faults.items()}
+        self._local_only = steady.intersection(name for name in faults if effects[name] == {"local-only"})
+        broken = [name for name in faults if "broken" in effects[name]]
+        self._unbroken = steady.difference(broken), responsive.difference(broken)
+
+    def breaking(self, name: str, address: str, services: Sequence[AnnouncedService]) -> Fault | None:
+        """Returns a fault that keeps a node from serving an address, or None."""
+        for fault in self.faults.get(name, ()):
+            if fault.breaks(address, has_endpoint=any(name in service.endpoints for service in services)):
+                return fault
+        return None
+
+    def ranks(
+        self, address: str, services: Sequence[AnnouncedService], incumbents: Iterable[str]
+    ) -> Iterator[frozenset[str]]:
+        """Yields the best sets of candidates for `elect_node`, unless all nodes are fit."""
+        if not self.faults:
+            return
+        holders = self._steady.intersection(incumbents)
+        # An address leaves its node only if it is broken there, and only for a node that can serve it.
+        yield frozenset(name for name in holders if not self.breaking(name, address, services))
+        yield self.fit
+        yield self._local_only.intersection(name for service in services for name in service.endpoints)
+        yield holders
+        yield from self._unbroken
 
 
 def elect_node(

@@ -13,8 +13,9 @@ The results always equal those of a new `NodeElection` for all addresses. This m
 
 from __future__ import annotations
 
+import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from typing import NamedTuple, TypeVar
 
@@ -22,7 +23,7 @@ from weaveipam.core.protocol.node_profile import Address, NodeProfile
 from weaveipam.daemon.http.announcement_table import Position
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
-from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
 from weaveipam.daemon.kubernetes.services.watchers import WatchedLink
 from weaveipam.kube.service_status import Announcers
@@ -31,6 +32,9 @@ T = TypeVar("T")
 
 NETWORKS_MAX = 64
 """If more networks change at once, electing all addresses is cheaper than searching the networks for them."""
+UNHELD_S = 30.0
+"""Seconds after which an address that its elected node does not hold counts as unannounced."""
+_UNHELD = "{} is elected, but has not taken it. See `weaveipam announcements` and `weaveipam check` there"
 
 
 class Result(NamedTuple):
@@ -61,6 +65,10 @@ class ElectionResults:
         self._results: dict[str, Result] = {}
         self._stale: set[str] = set()
         """The addresses to elect again."""
+        self._unheld: dict[str, float] = {}
+        """When each address that its elected node does not hold starts to count as unannounced."""
+        self.due_at = math.inf
+        """When `elect` may have a new result without any change."""
         self._chosen: Counter[tuple[str | None, str | None]] = Counter()
         self._fast: Counter[str | None] = Counter()
 
@@ -100,16 +108,20 @@ class ElectionResults:
         for network in changes.networks:
             self._stale.update(text for text, result in self._results.items() if result.address in network)
 
-    def elect(self) -> dict[str, Result | None]:
+    def elect(self, now: float) -> dict[str, Result | None]:
         """Returns the results that have changed since the last call. None means that the address is gone."""
         changes: dict[str, Result | None] = {}
+        if now >= self.due_at:
+            self._stale.update(address for address, at in self._unheld.items() if self.due_at <= at <= now)
+            self.due_at = min((at for at in self._unheld.values() if at > now), default=math.inf)
         for address in self._stale:
             before = self._results.pop(address, None)
             if not self._users.get(address):
                 self._users.pop(address, None)
+                self._unheld.pop(address, None)
                 after = None
             else:
-                after = self._results[address] = self._elect_address(address, before)
+                after = self._results[address] = self._elect_address(address, before, now)
             if (before and before[:2]) != (after and after[:2]):
                 changes[address] = after
                 self._count_links(before, -1)
@@ -117,18 +129,13 @@ class ElectionResults:
         self._stale = set()
         return changes
 
-    def substitutable(self, declined: Iterable[Address]) -> Iterator[tuple[NodeChoice, bool]]:
+    def substitutable(self, declined: Iterable[Address]) -> Iterator[NodeChoice]:
         """
         Yields the choices for which `NodeElection.has_substitute` is true, including pending changes.
 
-        Each comes with whether the last `elect` gave the address to this node. `declined` are the addresses
-        that this node already leaves to others, which come first.
+        `declined` are the addresses that this node already leaves to others, which come first.
         """
-        own = {
-            key: it.choice
-            for key, it in self._results.items()
-            if it.choice.here or it.choice.chosen == self._me
-        }
+        own = (key for key, it in self._results.items() if it.choice.here or it.choice.chosen == self._me)
         for address in dict.fromkeys((*map(str, declined), *sorted({*own, *self._stale}))):
             if users := sorted(self._users.get(address, {}).items()):
                 services = [self.services[name] for name, _ in users]
@@ -137,7 +144,31 @@ class ElectionResults:
                 else:
                     choice = self._results[address].choice
                 if self.election.has_substitute(choice, services):
-                    yield choice, address in own and own[address].here
+                    yield choice
+
+    def addresses_to_give_up(
+        self, names: Iterable[str], held: Container[Address], *, is_confirmed: bool
+    ) -> Iterator[str]:
+        """
+        Yields the addresses that this node must list as broken if it cannot serve the named Services.
+
+        Until that `is_confirmed`, these are only the remote addresses that the node does not have yet.
+        """
+        for service in filter(None, map(self.services.get, names)):
+            for entry in service.addresses:
+                result = self._results.get(entry.address)
+                if self.election.mode_of(entry) == "remote":
+                    if is_confirmed or not (result and result.choice.here):
+                        yield entry.address
+                elif is_confirmed and parse_address(entry.address) in held:
+                    yield entry.address
+
+    def forwarding(self) -> Iterator[str | None]:
+        """Yields the interfaces whose clients this node sends to other nodes. Another thread may call it."""
+        for choice in (result.choice for result in [*self._results.values()] if result.choice.here):
+            for service in filter(None, map(self.services.get, choice.services)):
+                if not service.is_local and {*service.endpoints} - {self._me}:
+                    yield choice.device
 
     def has(self, address: str) -> bool:
         """Returns whether a Service has an address. It is safe to call from another thread."""
@@ -159,7 +190,7 @@ class ElectionResults:
         """Whether the last `elect` found any address."""
         return bool(self._results)
 
-    def _elect_address(self, address: str, before: Result | None) -> Result:
+    def _elect_address(self, address: str, before: Result | None, now: float) -> Result:
         self.count += 1
         users = sorted(self._users[address].items())
         services = [self.services[name] for name, _ in users]
@@ -171,9 +202,20 @@ class ElectionResults:
             choice = self.election.with_previous(choice, previous_node)
             if nodes is not None and previous_node is not None:
                 nodes = (*nodes, previous_node)
+        choice = self._time_takeover(choice, now)
         return Result(
             users[0], choice, before.address if before else ip_address(address), previous_node, nodes
         )
+
+    def _time_takeover(self, choice: NodeChoice, now: float) -> NodeChoice:
+        """Returns a choice as an outage if no elected node has taken the address for `UNHELD_S`."""
+        if not self.election.is_unheld(choice):
+            self._unheld.pop(choice.address, None)
+            return choice
+        if now < (due_at := self._unheld.setdefault(choice.address, now + UNHELD_S)):
+            self.due_at = min(self.due_at, due_at)
+            return choice
+        return choice._replace(announced=False, reason="NotHeld", why=_UNHELD.format(choice.node))
 
     def _count_links(self, result: Result | None, step: int) -> None:
         if result is None:

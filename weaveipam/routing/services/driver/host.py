@@ -8,7 +8,14 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 from typing import Protocol
 
-from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_NEWADDR
+from pyroute2.netlink.rtnl import (
+    RTM_DELADDR,
+    RTM_DELROUTE,
+    RTM_NEWADDR,
+    RTM_NEWROUTE,
+    RTMGRP_IPV4_ROUTE,
+    RTMGRP_IPV6_ROUTE,
+)
 
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.kernel.addresses import (
@@ -20,8 +27,17 @@ from weaveipam.routing.kernel.addresses import (
 )
 from weaveipam.routing.kernel.links import decode_link, read_links
 from weaveipam.routing.kernel.netlink import Netlink, Subscription
-from weaveipam.routing.kernel.routes import RTN_UNICAST, RTPROT_KERNEL, RouteHeader, default_hops, dump_routes
-from weaveipam.routing.kernel.sysctls import device_sysctl
+from weaveipam.routing.kernel.routes import (
+    MAIN_TABLE,
+    RTN_UNICAST,
+    RTPROT_KERNEL,
+    RouteHeader,
+    decode_route,
+    default_hops,
+    dump_routes,
+    route_header,
+)
+from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
 from weaveipam.routing.model import IPVS_DEVICE, Address, DeviceState
 from weaveipam.routing.services.announcer import Announcer
 from weaveipam.routing.services.driver.interface_holder import InterfaceHolder
@@ -38,6 +54,8 @@ from weaveipam.routing.services.messages import (
     Places,
     ReadHost,
 )
+
+_BRIDGE_SYSCTLS = {4: "bridge-nf-call-iptables", 6: "bridge-nf-call-ip6tables"}
 
 
 class Holder(Protocol):
@@ -61,7 +79,7 @@ class ServiceHost:
     def __init__(self, config: RoutesConfig, netlink: Netlink) -> None:
         self._config = config
         self._netlink = netlink
-        self.events = Subscription()
+        self.events = Subscription(RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE)
         self.responder = Responder(netlink)
         self._interfaces = InterfaceHolder(netlink, config.service_device)
         self._holders: dict[Holder, set[Mode]] = {
@@ -73,28 +91,31 @@ class ServiceHost:
             self._can_probe = True
 
     def forward_changes(self, announcer: Announcer) -> None:
-        """Consumes `events`, and passes on those about the announcer's links and addresses, or a new link."""
-        links = announcer.host.links
+        """Consumes `events`, and passes on those about a new link, or about anything that `read` uses."""
         for event in self.events.drain():
             match event:
                 case None:
                     announcer.note_change()
                 case (kind, _, _, _, payload) if kind in {RTM_NEWADDR, RTM_DELADDR}:
-                    (interface, index), is_service, header, _ = decode_address(payload)
-                    is_deleted = kind == RTM_DELADDR
-                    ours = self._interfaces.places if is_service else self._interfaces.ipvs.recent
-                    if is_deleted and interface.ip in ours:
-                        announcer.note_change()
-                    elif not is_service and (index in links or header.has_neighbours):
-                        announcer.note_change(affects_probes=is_deleted and header.has_neighbours)
+                    self._forward_address(announcer, payload, is_deleted=kind == RTM_DELADDR)
+                case (kind, _, _, _, payload) if kind in {RTM_NEWROUTE, RTM_DELROUTE}:
+                    self._forward_route(announcer, payload)
                 case (_, _, _, _, payload):
-                    device = decode_link(payload)
-                    if link := links.get(device.number):
-                        announcer.note_change(affects_probes=link.hardware != device.hardware)
-                    elif device.name == IPVS_DEVICE or (
-                        device.is_up and not (device.port_of or _is_pods(device))
-                    ):
-                        announcer.note_change()
+                    _forward_link(announcer, decode_link(payload))
+
+    def _forward_address(self, announcer: Announcer, payload: bytes, *, is_deleted: bool) -> None:
+        (interface, index), is_service, header, _ = decode_address(payload)
+        ours = self._interfaces.places if is_service else self._interfaces.ipvs.recent
+        if is_deleted and interface.ip in ours:
+            announcer.note_change()
+        elif not is_service and (index in announcer.host.links or header.has_neighbours):
+            announcer.note_change(affects_probes=is_deleted and header.has_neighbours)
+
+    def _forward_route(self, announcer: Announcer, payload: bytes) -> None:
+        if self._is_relevant(header := route_header(payload)):
+            on_link = (device for device, via in decode_route(payload).hops if not via)
+            if not header.length or not announcer.host.links.keys().isdisjoint(on_link):
+                announcer.note_change()
 
     def read(self, request: ReadHost) -> HostFacts:
         devices = read_links(self._netlink)
@@ -117,6 +138,7 @@ class ServiceHost:
             {name for name in spare if device_sysctl(name, "rp_filter")},
             self._can_probe,
             self.responder.support or KernelSupport(),
+            self._read_bridged(it for it in devices if it.name in request.probed),
         )
 
     def hold(self, request: Hold) -> Held:
@@ -139,17 +161,36 @@ class ServiceHost:
     def _places(self, addresses: Iterable[Address]) -> dict[Address, Places]:
         return {key: NOWHERE.union(*(it.places.get(key, ()) for it in self._holders)) for key in addresses}
 
-    def _read_routes(self) -> LinkRoutes:
-        def is_relevant(header: RouteHeader) -> bool:
-            is_configured = header.protocol not in (self._config.protocol, RTPROT_KERNEL)
-            is_subnet = is_configured and header.length > 0 and not header.is_single
-            return header.kind == RTN_UNICAST and (is_subnet or header.is_default)
+    def _is_relevant(self, header: RouteHeader) -> bool:
+        is_configured = header.protocol not in (self._config.protocol, RTPROT_KERNEL)
+        return header.kind == RTN_UNICAST and (not header.length or (is_configured and not header.is_single))
 
-        routes = [*dump_routes(self._netlink, is_relevant, type=RTN_UNICAST)]
+    def _read_routes(self) -> LinkRoutes:
+        routes = [*dump_routes(self._netlink, self._is_relevant, type=RTN_UNICAST)]
         on_link = [
             (device, it.prefix) for it in routes for device, via in it.hops if it.prefix.prefixlen and not via
         ]
-        return LinkRoutes(default_hops(routes), on_link)
+        versions = {it.prefix.version for it in routes if not it.prefix.prefixlen}
+        return LinkRoutes(default_hops(it for it in routes if it.table == MAIN_TABLE), on_link, versions)
+
+    def _read_bridged(self, devices: Iterable[DeviceState]) -> set[tuple[str, int, Address]]:
+        """Returns `HostFacts.bridged`. A promiscuous bridge also routes a copy of such a packet."""
+        bridges = [it for it in devices if it.kind == "bridge" and not it.is_promiscuous]
+        versions = [key for key, name in _BRIDGE_SYSCTLS.items() if bridges and read_sysctl(name, "bridge")]
+        return {
+            (bridge.name, route.prefix.version, via)
+            for bridge in (bridges if versions else ())
+            for route in dump_routes(self._netlink, lambda it: it.length > 0, MAIN_TABLE, type=RTN_UNICAST)
+            for device, via in route.hops
+            if via and device == bridge.number and route.prefix.version in versions
+        }
+
+
+def _forward_link(announcer: Announcer, device: DeviceState) -> None:
+    if link := announcer.host.links.get(device.number):
+        announcer.note_change(affects_probes=link.hardware != device.hardware)
+    elif device.name == IPVS_DEVICE or (device.is_up and not (device.port_of or _is_pods(device))):
+        announcer.note_change()
 
 
 def _is_pods(device: DeviceState) -> bool:

@@ -19,16 +19,19 @@ from typing import Any
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.node_profile import HANDOVER_S
+from weaveipam.core.protocol.node_profile import HANDOVER_S, Link
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.kernel.proxy_rules import lacks_rules
+from weaveipam.routing.kernel.iptables import PROGRAMS, rules_generation
+from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.services import messages
 from weaveipam.routing.services.announcer import IDLE_S, Announcer
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice, parse_response
+from weaveipam.routing.services.driver.filter_probe import find_filtered
 from weaveipam.routing.services.driver.host import ServiceHost
 from weaveipam.routing.services.driver.sockets import Sockets
+from weaveipam.routing.services.node_probe import Target
 from weaveipam.system.log import PlainLog
 
 _PAUSE_S = 0.5
@@ -60,6 +63,7 @@ class AnnouncerLoop:
         self._inputs: deque[Callable[[float], None]] = deque()
         self._wakeup = os.eventfd(0)
         self._proxy_check = threading.Lock()
+        self._proxy_generation: int | None = None
         self.exported: frozenset[Prefix] = frozenset()
         self.rules = messages.SetRules()
 
@@ -72,9 +76,17 @@ class AnnouncerLoop:
         """Returns the latest choice for each Service address."""
         return dict(self._announcer.session.choices)
 
-    def held(self) -> set[Address]:
-        """Returns the addresses that this host holds."""
-        return set(self._announcer.holdings.places)
+    def held(self) -> dict[Address, messages.Places]:
+        """Returns the places of the addresses that this host holds."""
+        return dict(self._announcer.holdings.places)
+
+    def links(self) -> dict[str, Link]:
+        """Returns the host's links, by name."""
+        return {link.name: link for link in self._announcer.host.links.values()}
+
+    def watched(self) -> list[Target]:
+        """Returns the links of other nodes that this host monitors."""
+        return [target for target in self._announcer.session.response.watched if target.is_needed]
 
     def hand_over(self, host: ServiceHost) -> None:
         """Waits a few seconds for other nodes to take the addresses that end with this process."""
@@ -125,6 +137,8 @@ class AnnouncerLoop:
                 _spawn(self._report, action)
             case messages.ReadProxyRules() if self._proxy_check.acquire(blocking=False):
                 _spawn(self._read_proxy_rules)
+            case messages.ProbeFilter():
+                _spawn(self._probe_filter, action)
             case messages.SetRules():
                 self.rules = action
                 self._update_rules()
@@ -169,8 +183,16 @@ class AnnouncerLoop:
             self._post(partial(self._announcer.note_report_error, pause_s))
 
     def _read_proxy_rules(self) -> None:
-        self._post(partial(self._announcer.note_unproxied, tuple(filter(lacks_rules, (4, 6)))))
+        generation = rules_generation()
+        if generation is None or generation != self._proxy_generation:
+            found = {version: has for version in PROGRAMS if (has := has_rules(version)) is not None}
+            self._proxy_generation = generation if found.keys() == PROGRAMS.keys() else None
+            self._post(partial(self._announcer.note_proxy_rules, found))
         self._proxy_check.release()
+
+    def _probe_filter(self, probe: messages.ProbeFilter) -> None:
+        if (dropped := find_filtered(probe)) is not None:
+            self._post(partial(self._announcer.note_filtered, probe, dropped))
 
     def _poll_daemon(self) -> None:
         version = None

@@ -1,0 +1,223 @@
+"""Which addresses an unfit node gives up, in virtual time. `announcer_faults` adds random runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import pairwise
+from random import Random
+
+import pytest
+
+from support.announcer_faults import BREAKING, UNFIT, VERDICT_S, Faults
+from support.failover import Segment
+from weaveipam.client.documents import is_outage
+from weaveipam.core.protocol import fitness
+from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
+from weaveipam.daemon.kubernetes.services.results import UNHELD_S
+from weaveipam.routing.services.filter_watch import MEMORY_S
+from weaveipam.routing.services.messages import SetRules
+
+pytestmark = [pytest.mark.slow, pytest.mark.computes]
+
+Kind = Callable[[Faults], Iterator[float]]
+
+
+def healthy(names: str = "abc") -> Segment:
+    """A segment whose nodes have all prerequisites."""
+    segment = Segment(names)
+    segment.proxies = dict.fromkeys(names, "healthy")
+    segment.run(5)
+    return segment
+
+
+def begin(segment: Segment, kind: Kind, name: str) -> Iterator[float]:
+    """Starts a fault, which lasts until the result is resumed."""
+    next(fault := kind(Faults(segment, name, Random(0))))
+    return fault
+
+
+def takers(segment: Segment) -> str:
+    """The node of each takeover."""
+    return "".join(name for _, name, verb, _ in segment.changes if verb == "takes")
+
+
+@pytest.mark.parametrize("kind", UNFIT)
+def test_one_unfit_node(kind: Kind) -> None:
+    """The node is named, loses only broken addresses, takes no new one, and gets none back."""
+    segment = healthy("ab")
+    fault = begin(segment, kind, "a")
+    segment.run(VERDICT_S)
+    segment.add_service("new", "a")
+    segment.run(2)
+    assert ["a"] == [name for name, _ in segment.findings()]
+    assert segment.findings() == [(it["node"], it["kind"]) for it in segment.response("b")["unfit"]]
+
+    next(fault, None)
+    segment.run(MEMORY_S[0] + VERDICT_S)
+
+    assert ("bb" if kind in BREAKING else "b", []) == (takers(segment), segment.response("b")["unfit"])
+
+
+@pytest.mark.parametrize("kind", [Faults.lost_rules, Faults.lost_default_route, Faults.lost_api_server])
+def test_a_loss_outlasts_a_restart(kind: Kind) -> None:
+    """A node that has lost a prerequisite while weaveipam was down stays unfit."""
+    segment = healthy("ab")
+    segment.stop("a")
+    begin(segment, kind, "a")
+    segment.start("a")
+    segment.run(15)
+    segment.add_service("new", "a")
+    segment.run(2)
+
+    assert "b" == segment.holders("new")
+
+
+@pytest.mark.parametrize("kind", UNFIT)
+def test_what_is_true_of_all_nodes_moves_nothing(kind: Kind) -> None:
+    """Nothing moves if a fault reaches all nodes within seconds, nor in a rollout, nor after the repair."""
+    segment, faults = healthy(), []
+    for name in segment.names:
+        faults.append(begin(segment, kind, name))
+        segment.run(3)
+    segment.run(3 * VERDICT_S)
+    if kind is not Faults.port_security:  # there, no kernel can show that it still responds
+        segment.restart(segment.names, VERDICT_S)
+    for fault in faults:
+        next(fault, None)
+        segment.run(3)
+    segment.run(VERDICT_S)
+
+    assert ([], []) == (segment.changes, segment.findings())
+
+
+def test_other_faults_count_during_an_api_server_outage() -> None:
+    """The nodes stay fit while none can watch the Services, so a broken address still moves."""
+    segment = healthy("ab")
+    segment.unwatching.update("ab")
+    begin(segment, Faults.lost_default_route, "a")
+    segment.run(VERDICT_S)
+
+    assert ("b", [("a", fitness.ROUTE_LOST)]) == (takers(segment), segment.findings())
+
+
+def test_a_broken_address_moves_only_to_a_fit_node() -> None:
+    """It stays while the only other node is unfit too, and `announcements` says why."""
+    segment = healthy("ab")
+    begin(segment, Faults.dead_proxy, "b")
+    begin(segment, Faults.lost_default_route, "a")
+    segment.run(VERDICT_S)
+
+    assert "" == takers(segment)
+    assert "a has lost its IPv4 default route" in segment.entry("b", "a")["why"]
+
+
+def test_verdicts_count_once_all_daemons_support_them() -> None:
+    """During an upgrade, a new cause is only reported."""
+    segment = healthy("abcd")
+    segment.old.update("cd")
+    segment.restart("cd")
+    begin(segment, Faults.lost_default_route, "a")
+    segment.run(VERDICT_S)
+    assert ("", [("a", fitness.ROUTE_LOST)]) == (takers(segment), segment.findings())
+
+    segment.old.clear()
+    segment.restart("cd")
+
+    assert takers(segment) in {"b", "c", "d"}
+
+
+def test_a_node_with_outdated_endpoints_does_not_compete() -> None:
+    """A node without the API server gives up an address that has followed its only endpoint."""
+    segment = healthy()
+    segment.change("a", is_local=True)
+    segment.run(1)
+    segment.unwatching.add("a")
+    segment.endpoints["a"] = "b"
+    segment.run(20)
+
+    segment.assert_calm()
+    assert "b" == takers(segment)
+
+
+def test_every_node_is_filtered() -> None:
+    """The address tries each node once, and then ever more rarely, until it finds one that is repaired."""
+    segment = healthy("ab")
+    segment.endpoints["b"] = ""
+    segment.filtered.update("ab")
+    segment.run(8 * MEMORY_S[0])
+    times = [at for at, _, verb, _ in segment.changes if verb == "takes"]
+    assert [1, 1, 2, 2] == [(later - at) // MEMORY_S[0] for at, later in pairwise(times)]
+    assert [(name, fitness.ADDRESS_FILTERED) for name in "ab"] == segment.findings()
+
+    segment.filtered = {segment.holders("a")}
+    segment.run(4 * MEMORY_S[0])
+
+    assert [*{"a", "b"} - segment.filtered] == [segment.holders("a")]
+
+
+def test_a_filter_for_one_address() -> None:
+    """The addresses that port security allows stay on the node."""
+    segment = healthy("ab")
+    segment.allowed = {*segment.addresses.values()}
+    segment.filtered.add("a")
+    segment.add_service("new", "a")
+    segment.run(VERDICT_S)
+
+    assert ["a", "b"] == [segment.holders("a"), segment.holders("new")]
+
+
+def test_an_address_on_a_bridge_follows_its_endpoint() -> None:
+    """A bridge that drops forwarded packets is reported only while a Service has endpoints on two nodes."""
+    segment = healthy()
+    for host in segment.hosts.values():
+        host.bridged = [("eth0", 4, other.address) for other in segment.hosts.values() if other is not host]
+    segment.run(VERDICT_S)
+    segment.endpoints["a"] = "c"
+    segment.run(5)
+    assert ("c", []) == (takers(segment), segment.findings())
+
+    segment.endpoints["a"] = "bc"
+    segment.run(5)
+    assert ("c", [("c", fitness.BRIDGE_DROPS)]) == (takers(segment), segment.findings())
+
+
+def test_a_kernel_that_rejects_many_addresses() -> None:
+    """Another node takes more rejected addresses than a profile has failures, and the working one stays."""
+    segment = healthy("ab")
+    segment.hosts["a"].rejects = True
+    for number in range(2 * CONFLICTS_MAX):
+        segment.add_service(f"s{number}", "a")
+    segment.run(3)
+
+    assert "b" * 2 * CONFLICTS_MAX == takers(segment)
+
+
+def test_thousands_of_addresses() -> None:
+    """2,500 outdated addresses move within a second, the unchanged one stays, and none moves back."""
+    segment = healthy("ab")
+    for number in range(2500):
+        segment.add_service(f"s{number}", "a")
+    segment.run(5)
+    segment.changes.clear()
+    fault = begin(segment, Faults.outdated_proxy, "a")
+    del segment.changed["a"]
+    segment.run(VERDICT_S)
+    next(fault, None)
+    segment.run(VERDICT_S)
+
+    times = [at for at, _, verb, _ in segment.changes if verb == "takes"]
+    assert ("b" * 2500, "a") == (takers(segment), segment.holders("a"))
+    assert times[-1] - times[0] < 1
+
+
+def test_an_address_that_is_not_taken_is_an_outage() -> None:
+    """All daemons report an elected node that does not take an address, although no detector knows why."""
+    segment = Segment("ab", mode="local")
+    segment.hosts["a"].delays[SetRules] = UNHELD_S + 10
+    segment.add_service("new", "a")
+
+    def outages_after(seconds: float) -> list[bool]:
+        segment.run(seconds)
+        return [is_outage(segment.entry(name, "new")) for name in "ab"]
+
+    assert [[False] * 2, [True] * 2, [False] * 2] == [*map(outages_after, (UNHELD_S - 1, 2, 15))]

@@ -1,0 +1,95 @@
+"""Stores what the election needs after a restart, even if the API server is unreachable then."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from weaveipam.client.responses import CalicoDetection
+from weaveipam.daemon.kubernetes.services.cache import parse_addresses
+from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.kube.service_status import (
+    Announced,
+    announcers_from,
+    layer2_addresses,
+    with_layer2,
+    without_layer2,
+)
+from weaveipam.system import files
+
+FILE_NAME = "announced-services"
+"""The file in the data directory that stores the latest `Snapshot`, as JSON."""
+PREREQUISITES_FILE = "prerequisites"
+"""The file that stores `ElectionState.prerequisites`. It is separate, so that an operator can delete it."""
+
+
+class Snapshot(NamedTuple):
+    """The Kubernetes state that the election depends on, at one point in time."""
+
+    services: Sequence[AnnouncedService]
+    servers: Sequence[str] = ()
+    """The addresses of the API server."""
+    hosts: Mapping[str, str] = {}
+    """The address of each member that has a profile, by name."""
+    calico: Sequence[CalicoDetection] = ()
+    """
+    Calico's address autodetection.
+
+    It is stored because, after a reboot, addresses can be added before the Node has been read.
+    """
+
+
+def write_snapshot(file: Path, snapshot: Snapshot) -> None:
+    """Stores a snapshot for a start without the API server. If the disk is full, the previous one stays."""
+    with contextlib.suppress(OSError):
+        if snapshot.services:
+            # COMPAT(0.6.0, stored): that release ignores the last two elements, and uses `local` mode.
+            services = [(it.name, without_layer2(it.addresses), *it[2:-1]) for it in snapshot.services]
+            backends = {service.name: service.backends for service in snapshot.services}
+            layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
+            # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
+            content = json.dumps(
+                [services, {}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
+            )
+            files.replace(file, content.encode(), 0o600)
+        else:
+            file.unlink(missing_ok=True)
+
+
+def read_snapshot(file: Path) -> Snapshot | None:
+    """Returns the snapshot that `write_snapshot` stored, or None if the file cannot be read."""
+    try:
+        stored: Any = json.loads(file.read_bytes())
+        layer2 = set(stored[5] if stored[5:] else ())
+        services = [
+            AnnouncedService(name, with_layer2((Announced(*entry) for entry in addresses), layer2), *more)
+            for name, addresses, *more in stored[0]
+        ]
+        backends = stored[6] if stored[6:] else {}
+        services = [
+            it._replace(announcers=announcers_from(it.announcers), backends=backends.get(it.name, 0))
+            for it in services
+        ]
+        # COMPAT(0.1.0, stored): that release stored none of these three fields.
+        servers, hosts, calico = (*stored[2:], (), (), ())[:3]
+        pods = {name: pod[0][0] for name, pod in stored[1].items() if pod[0]}
+        return Snapshot(services, servers and parse_addresses(servers), dict(hosts) or pods, tuple(calico))
+    except (OSError, ValueError, TypeError, LookupError, AttributeError):
+        return None
+
+
+def write_prerequisites(file: Path, prerequisites: Mapping[str, bool]) -> None:
+    """Stores the prerequisites, unless the disk is full."""
+    with contextlib.suppress(OSError):
+        files.replace(file, json.dumps(prerequisites).encode(), 0o600)
+
+
+def read_prerequisites(file: Path) -> dict[str, bool]:
+    """Returns what `write_prerequisites` stored, or nothing if the file cannot be read."""
+    try:
+        return {name: bool(has) for name, has in json.loads(file.read_bytes()).items()}
+    except (OSError, ValueError, AttributeError):
+        return {}

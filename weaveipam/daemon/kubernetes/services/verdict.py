@@ -1,0 +1,148 @@
+"""
+Turns the detectors' evidence into the faults that this node publishes, and into findings.
+
+Evidence makes the node unfit, so that it takes no new address. Once the evidence is *confirmed*, the fault
+has its full effect, and `weaveipam check` reports it. This module performs no I/O.
+
+To add a cause, describe it in `CAUSES`, and let a detector return a `Fault` of its kind.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple, TypeAlias
+
+from weaveipam.core.protocol import fitness
+from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.fitness import Fault
+
+HOLD_DOWN_S = 20.0
+"""
+Seconds for which a node stays unfit after a confirmed fault has ended.
+
+If an operator repairs all nodes, the first to notice would otherwise take the addresses of the others.
+"""
+
+
+class Cause(NamedTuple):
+    """How to treat the evidence for one kind of fault."""
+
+    advice: str
+    """What the finding advises, in which `{device}` is replaced. Without it, the detector reports instead."""
+    confirm_s: float = 0.0
+    """Seconds until the evidence is confirmed. By then, all nodes with the same fault must have noticed."""
+    delay_s: float = 0.0
+    """Seconds for which the evidence is ignored."""
+
+
+_FORGET = "delete the file {} in the daemon's data directory, and restart the node's weaveipam pod"
+CAUSES: Mapping[str, Cause] = {
+    fitness.ADDRESS_FILTERED: Cause(
+        "Allow the pool's addresses on every node's port. Look for port security or allowed address pairs "
+        "in the cloud, an IP filter in the hypervisor, and dynamic ARP inspection or IP source guard in the "
+        "switch. If the addresses have moved away, then restart the node's weaveipam pod to end this finding",
+        confirm_s=20,
+    ),
+    fitness.BRIDGE_DROPS: Cause(
+        "The cause is bridge-nf-call-iptables, which Kubernetes usually needs. Make the bridge promiscuous, "
+        "also in the node's network configuration: ip link set {device} promisc on",
+        confirm_s=20,
+    ),
+    fitness.LINK_DEAD: Cause("Check the VLANs of the switch port, and any bond or bridge below {device}", 20),
+    fitness.NOT_WATCHING: Cause(
+        "Run `weaveipam announcements` on that node to see the error. The daemon normally uses the cluster "
+        "IP of the API server, so check kube-proxy or Cilium there",
+        confirm_s=45,
+        delay_s=5,
+    ),
+    fitness.PROXY_DOWN: Cause(
+        "See that program's log, and restart it. If you have removed it or moved its health port, "
+        + _FORGET.format("kube-proxy or cilium")
+    ),
+    fitness.ROUTE_LOST: Cause(
+        "Check the node's network configuration and its DHCP lease or router advertisements. If the node is "
+        f"meant to have no default route, {_FORGET.format('prerequisites')}",
+        confirm_s=20,
+        delay_s=2,
+    ),
+    # kube-proxy restores deleted chains within its default `syncPeriod` of 30 seconds.
+    fitness.RULES_LOST: Cause("Restart kube-proxy on that node, because it can take an hour to notice", 40),
+}
+
+
+class Evidence(NamedTuple):
+    """A fault that a detector sees now. The times replace those of its `Cause`."""
+
+    fault: Fault
+    confirm_s: float | None = None
+    delay_s: float | None = None
+
+
+_Key: TypeAlias = tuple[str, str, int, str]
+"""The kind and the scope of a fault."""
+
+
+class _Record(NamedTuple):
+    fault: Fault
+    since: float
+    counts_at: float
+    confirmed_at: float
+
+
+class OwnVerdict:
+    """The faults of the node `me`."""
+
+    def __init__(self, me: str) -> None:
+        self._me = me
+        self._records: dict[_Key, _Record] = {}
+        self._confirmed: dict[_Key, Fault] = {}
+        self._ended: dict[_Key, float] = {}
+        """When the hold-down of each ended fault is over."""
+
+    @property
+    def deadlines(self) -> list[float]:
+        """The times at which `update` may have a new result for the same evidence."""
+        records = self._records.values()
+        return [*self._ended.values(), *(at for it in records for at in (it.counts_at, it.confirmed_at))]
+
+    def update(self, evidence: Iterable[Evidence], now: float) -> tuple[Fault, ...]:
+        """Takes all current evidence, and returns the faults to publish."""
+        self._records = dict(self._record(it, now) for it in evidence)
+        confirmed = {key: it.fault for key, it in self._records.items() if now >= it.confirmed_at}
+        ended = self._ended | dict.fromkeys(self._confirmed.keys() - confirmed.keys(), now + HOLD_DOWN_S)
+        self._confirmed, self._ended = confirmed, {key: at for key, at in ended.items() if now < at}
+        faults = {key: Fault(key[0], "has just recovered", "degraded", *key[1:]) for key in self._ended}
+        faults |= {key: _unconfirmed(it.fault) for key, it in self._records.items() if now >= it.counts_at}
+        return tuple(fault for _, fault in sorted((faults | confirmed).items()))
+
+    def findings(self, forwarding: Callable[[], Iterable[str | None]]) -> list[Problem]:
+        """
+        Returns a finding for each confirmed fault. Another thread may call it.
+
+        `forwarding` returns the interfaces whose clients this node sends to other nodes. On the others, a
+        `local-only` fault does no harm.
+        """
+        problems = []
+        for fault in self._confirmed.values():
+            advice = _cause_of(fault).advice.format(device=fault.device)
+            if advice and (fault.effect != "local-only" or fault.device in forwarding()):
+                subject = fault.device and min(fault.addresses, default=fault.device)
+                problems.append(Problem(fault.kind, f"{self._me} {fault.why}. {advice}", subject))
+        return problems
+
+    def _record(self, evidence: Evidence, now: float) -> tuple[_Key, _Record]:
+        fault, cause = evidence.fault, _cause_of(evidence.fault)
+        key = fault.kind, fault.device, fault.version, fault.mode
+        since = self._records[key].since if key in self._records else now
+        delay_s = cause.delay_s if evidence.delay_s is None else evidence.delay_s
+        confirm_s = cause.confirm_s if evidence.confirm_s is None else evidence.confirm_s
+        return key, _Record(fault, since, since + delay_s, since + confirm_s)
+
+
+def _cause_of(fault: Fault) -> Cause:
+    return CAUSES.get(fault.kind, Cause(""))
+
+
+def _unconfirmed(fault: Fault) -> Fault:
+    """Returns a fault without its effect on a whole link. A detector vouches for single addresses itself."""
+    return fault if fault.effect == "degraded" else fault._replace(effect="degraded", addresses=frozenset())

@@ -1,0 +1,71 @@
+"""Collects what this host shows about its fitness to serve addresses. The daemon reaches the verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import chain
+
+from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE, PROXY_RULES, Fault
+from weaveipam.routing.model import Address
+from weaveipam.routing.services.filter_watch import FilterWatch
+from weaveipam.routing.services.interfaces import Interfaces
+from weaveipam.routing.services.messages import ProbeFilter, ReadProxyRules
+from weaveipam.routing.services.planner import Planner
+from weaveipam.routing.services.session import Session
+
+_BRIDGE = "drops the IPv{} packets that kube-proxy forwards from the bridge {} to pods on other nodes"
+
+
+class HostEvidence:
+    """The detectors of one host. `LocalReport` describes their results."""
+
+    def __init__(self, config: RoutesConfig, host: Interfaces, planner: Planner, session: Session) -> None:
+        self._config = config
+        self._host = host
+        self._planner = planner
+        self._session = session
+        self.filters = FilterWatch()
+        self.proxy_rules: Mapping[int, bool] = {}
+        """Whether kube-proxy has rules in each IP version, as far as that is known."""
+
+    @property
+    def faults(self) -> tuple[Fault, ...]:
+        return tuple(chain(self._planner.evidence, self.filters.evidence, self._bridges()))
+
+    @property
+    def observed(self) -> dict[str, bool]:
+        routes = {name: version in self._host.default_versions for version, name in DEFAULT_ROUTE.items()}
+        return routes | {PROXY_RULES[version]: has for version, has in self.proxy_rules.items()}
+
+    def investigate(self, now: float) -> Iterator[ReadProxyRules | ProbeFilter]:
+        """Yields the requests that follow a read of the host."""
+        response = self._session.response
+        if response.checks_proxy_rules:
+            yield ReadProxyRules()
+        # A node ignores ARP from an address that it has itself, and with IPVS, all nodes have all addresses.
+        can_probe = self._config.monitor_paths and self._host.facts.can_probe and not self._host.has_ipvs
+        yield from self.filters.step(response.watched if can_probe else (), self._uncontested, now)
+
+    def _uncontested(self, device: str, own: Address) -> list[Address]:
+        """Returns the addresses that only this host holds, in the subnet of its `own` address."""
+        link, planner = self._host.link(device), self._planner
+        subnets = [it.network for it in link.addresses if it.ip == own] if link else []
+        contested = planner.claims.addresses.union(planner.watch.suspects)
+        return [
+            address
+            for subnet in subnets
+            for address, choice in planner.staying.items()
+            if choice.device == device and address in subnet and address not in contested
+        ]
+
+    def _bridges(self) -> Iterator[Fault]:
+        """Yields a fault for each bridge through which pods on neighbouring nodes are routed."""
+        bridged = self._host.facts.bridged
+        if not bridged or self._host.has_ipvs:
+            return
+        nodes = {target.address for target in self._session.response.watched if target.node}
+        devices = {device for device, _, gateway in bridged if gateway in nodes}
+        for device, version in sorted({entry[:2] for entry in bridged}):
+            if device in devices and self.proxy_rules.get(version):
+                yield Fault(BRIDGE_DROPS, _BRIDGE.format(version, device), "local-only", device, version)

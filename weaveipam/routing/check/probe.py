@@ -60,6 +60,8 @@ class Prober:
         temporary = {
             version: address for version, (address, until) in self._temporary.copy().items() if now < until
         }
+        if not prefixes:
+            return temporary
         with Netlink() as netlink:
             return {**temporary, **_pool_addresses_in_tunnel(netlink, prefixes)}
 

@@ -14,6 +14,7 @@ import struct
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any, NamedTuple, TypeAlias
 
 from pyroute2.netlink import (
@@ -172,7 +173,8 @@ class Netlink(socket.socket):
             raise error
 
     def _encode(self, request: Request, flags: int) -> bytes:
-        return self._number(_encode(request, flags))
+        kind, fields, values, more = request
+        return self._number(_encode_query(kind, tuple(fields.items()), tuple(values), flags | more))
 
     def _number(self, message: bytes) -> bytes:
         """Returns a message with the next sequence number."""
@@ -218,6 +220,13 @@ class Subscription(socket.socket):
 def encode_change(request: Request) -> bytes:
     """Encodes a request for `Netlink.change`, which is worthwhile if the request is sent repeatedly."""
     return _encode(request, NLM_F_ACK)
+
+
+@lru_cache(maxsize=256)  # periodic reads repeat their requests, and encoding takes longer than the kernel
+def _encode_query(
+    kind: int, fields: tuple[tuple[str, int], ...], values: tuple[tuple[str, Any], ...], flags: int
+) -> bytes:
+    return _encode(Request(kind, dict(fields), values), flags)
 
 
 def _encode(request: Request, flags: int) -> bytes:

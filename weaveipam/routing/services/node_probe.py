@@ -50,6 +50,8 @@ class NodeProbes:
         self._pinged_gateways: set[Address] = set()
         """Gateways that respond to pings. Their ARP is ignored, as a hypervisor can respond for them."""
         self._responding: Collection[Address] = ()
+        self._states: object = None
+        """What `results` and `local` were derived from."""
         self.results = ProbeResults()
         self.local = LocalReport()
         self.due_at = math.inf
@@ -72,7 +74,7 @@ class NodeProbes:
             self._watches = {channel: self._watches.get(channel) or SegmentWatch() for channel in channels}
             self._heard = {channel: self._heard.get(channel, set()) for channel in channels}
             self._pinged_gateways &= {address for found in channels.values() for address in found}
-            self.due_at = -math.inf
+            self.due_at, self._states = -math.inf, None
 
     def hear(self, channel: Channel, address: Address) -> None:
         """Notes a response."""
@@ -90,7 +92,9 @@ class NodeProbes:
             if now >= watch.due_at:
                 yield from self._run_round(channel, watch, now)
         self.due_at = min((watch.due_at for watch in self._watches.values()), default=math.inf)
-        yield from self._update_results()
+        if (states := [watch.state for watch in self._watches.values()]) != self._states:
+            self._states = states
+            yield from self._update_results()
 
     def _run_round(self, channel: Channel, watch: SegmentWatch, now: float) -> Iterator[Probe]:
         targets = self.channels[channel]

@@ -98,6 +98,12 @@ class SegmentWatch:
         """When to call `round` next."""
 
     @property
+    def state(self) -> object:
+        """Everything that the other properties depend on. It is constant on a healthy segment."""
+        waits = [(key, it.waited_ms, it.unheard_ms, it.has_responded) for key, it in self._neighbours.items()]
+        return waits, self._watched, self._pace, self.gateway, self.is_isolated
+
+    @property
     def is_isolated(self) -> bool:
         """Whether this host seems isolated, because all neighbours stopped responding. See `RECOVERY_MS`."""
         return self._isolated_ms > 0

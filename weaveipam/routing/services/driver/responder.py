@@ -14,6 +14,7 @@ from ipaddress import ip_address
 
 from weaveipam.core.protocol.node_profile import Link
 from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.nft_netlink import generation
 from weaveipam.routing.kernel.nft_schema import INET, NETDEV
 from weaveipam.routing.kernel.own_table import Element, OwnTable
 from weaveipam.routing.model import Address
@@ -40,6 +41,8 @@ class Responder:
         self._layout: Layout | None = None
         """The layout of the tables, or None if there are none."""
         self._indices: dict[str, int] = {}
+        self._clean_generation: int | None = None
+        """The generation of nftables for which leftover tables were last removed."""
 
     def read(self, names: Mapping[int, str], _entries: object) -> float:
         is_first = not self._indices
@@ -54,8 +57,9 @@ class Responder:
         elif self._layout:
             self.places = {}
             self._layout = _UNKNOWN
-        else:
-            self._remove()  # a saved ruleset may have been loaded
+        elif (current := generation()) != self._clean_generation:  # a saved ruleset may have been loaded
+            self._clean_generation = current
+            self._remove()
         return 0
 
     def update(self, wanted: Mapping[Address, Places], request: Hold) -> dict[Address, str]:
@@ -148,8 +152,10 @@ class Responder:
     def _remove(self) -> None:
         self._layout = None
         for part in reversed(self._parts):
-            with suppress(OSError):  # each `read` tries again
+            try:
                 part.remove()
+            except OSError:  # the next `read` tries again
+                self._clean_generation = None
         set_groups(self._netlink, {})
 
 

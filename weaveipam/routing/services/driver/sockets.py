@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import os
+import select
 import socket
 import struct
 from collections.abc import Iterable, Iterator
@@ -69,7 +70,8 @@ class Sockets:
 
     def receive(self) -> list[tuple[Channel, Address, str]]:
         """Returns the arguments of `Announcer.hear` for each pending packet."""
-        for channel in self._open:
+        readable = select.select([*self._open.values()], [], [], 0)[0]
+        for channel in (channel for channel, opened in self._open.items() if opened in readable):
             self._read(channel)
         received, self._received = self._received, []
         return received

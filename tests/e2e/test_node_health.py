@@ -1,4 +1,4 @@
-"""Service addresses avoid a running node whose link passes no traffic, or whose kube-proxy has failed."""
+"""Service addresses avoid a running node that cannot serve them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds.hosts.announcing_cluster import PORT, AnnouncingCluster
-from simulations.testbeds.hosts.namespaces import why_unavailable
+from simulations.testbeds.hosts.namespaces import port_of, why_unavailable
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Process
 from simulations.testbeds.kubernetes.programs import find, program
@@ -26,6 +26,7 @@ pytestmark = [pytest.mark.root, pytest.mark.nightly]
 
 RIGHTS = Path(__file__).parents[2] / "deploy" / "services" / "node-rights.yaml"
 NAMES = FIRST, SECOND, THIRD = "node-1", "node-2", "node-3"
+ADDRESS = "172.30.0.200"
 
 
 @pytest.fixture
@@ -80,7 +81,7 @@ def test_a_dead_link(cluster: AnnouncingCluster) -> None:
 
     found = cluster.wait(lambda: reports(cluster, "service-link-dead"), "the link is reported")
     assert [FIRST] == [*found]
-    assert f"eth1 of {FIRST}" in found[FIRST]
+    assert "on eth1" in found[FIRST]
     cluster.add_service("new", [Announced(new, "layer2")], [FIRST])
     cluster.wait(lambda: cluster.reach(old) and cluster.reach(new), "other nodes serve both addresses")
     assert FIRST not in cluster.holders(new)
@@ -158,6 +159,44 @@ def test_a_failed_kube_proxy(
         proxies[FIRST].kill()
         stack.enter_context(kube_proxy(cluster, FIRST, kubeconfig, mode))
         cluster.wait(lambda: not reports(cluster, "kube-proxy-down"), "the finding has ended")
+
+
+def test_lost_rules(cluster: AnnouncingCluster, kubeconfig: Path) -> None:
+    """An address leaves a node whose `nat` table is flushed, although kube-proxy passes its checks."""
+    if not find("kube-proxy"):
+        pytest.skip("not installed: kube-proxy")
+    with ExitStack() as stack:
+        cluster.start(*NAMES)
+        for name in NAMES:
+            stack.enter_context(kube_proxy(cluster, name, kubeconfig, "iptables"))
+        cluster.wait_for_profiles()
+        add_served(cluster, "web", ADDRESS)
+        wait_for_checks(cluster)
+
+        run(cluster, FIRST, "iptables -t nat -F")
+
+        cluster.wait(lambda: FIRST not in cluster.holders(ADDRESS), "the address has left")
+        cluster.wait(lambda: cluster.reach(ADDRESS) == SECOND, "it is served again")
+        assert [FIRST] == [*reports(cluster, "kube-proxy-rules-flushed")]
+
+
+@pytest.mark.parametrize("kind", ["default-route-lost", "service-address-filtered"])
+def test_a_fault_of_the_network(cluster: AnnouncingCluster, kind: str) -> None:
+    """An address leaves a node without a default route, or behind port security, and the node is reported."""
+    cluster.proxy([ADDRESS])
+    cluster.start(*NAMES)
+    cluster.wait_for_profiles()
+    cluster.add_service("web", [Announced(ADDRESS, "layer2")], [FIRST])
+    cluster.wait(lambda: cluster.reach(ADDRESS) == FIRST, "the first node serves")
+
+    if kind == "default-route-lost":
+        run(cluster, FIRST, "ip route del default")
+    else:
+        rule = f"type filter hook forward priority 0; iifname {port_of(FIRST)} arp saddr ip {ADDRESS} drop"
+        run(cluster, "router", f"nft table bridge port {{ chain pass {{ {rule}; }}; }}")
+
+    cluster.wait(lambda: cluster.reach(ADDRESS) in {SECOND, THIRD}, "another node serves")
+    assert [FIRST] == [*reports(cluster, kind)]
 
 
 def wait_for_checks(cluster: AnnouncingCluster) -> None:

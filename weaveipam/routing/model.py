@@ -59,8 +59,6 @@ class DeviceState(NamedTuple):
     """Some attributes that are specific to the `kind`."""
     parent: int = 0
     """For a macvlan in bridge mode, the index of its parent, if that is on this host."""
-    is_promiscuous: bool = False
-    """Whether an operator has set this mode. A packet capture does not count."""
 
     @property
     def can_reach_other_hosts(self) -> bool:

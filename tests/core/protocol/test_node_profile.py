@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import json
 from ipaddress import ip_address, ip_interface, ip_network
+from random import Random
 from typing import Any
 
 import pytest
 
+from weaveipam.core.protocol.fitness import Fault
+from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import (
     Link,
     NodeProfile,
     ProbeResults,
+    decode_profile,
     encode_profile,
     profile_from_document,
     profile_to_document,
@@ -67,3 +71,13 @@ def test_too_many_terms_cost_no_link() -> None:
     node = NodeProfile((UPLINK,), terms={f"192.0.2.{n}": 2 for n in range(250)})
 
     assert NodeProfile((UPLINK,)) == profile_from_document(json.loads(encode_profile(node, 2000)))
+
+
+@pytest.mark.parametrize("first", ["198.18.0.0", "2001:db8:1234:5678::"])
+def test_thousands_of_broken_addresses_fit(first: str) -> None:
+    """A compressed profile has room for a third of a pool's 12,000 addresses, and lists them as broken."""
+    texts = [str(ip_address(first) + number) for number in Random(0).sample(range(12_000), 4000)]
+    fault = Fault("kind", "why", addresses=frozenset(texts))
+    node = NodeProfile((UPLINK,), terms=dict.fromkeys(sorted(texts), 2), faults=(fault,))
+
+    assert node == decode_profile(encode_profile(node, CONTENT_BYTES_MAX, may_compress=True))

@@ -27,7 +27,7 @@ DEFECTS = {
     "addresses not inherited": Mutation(Holdings.inherit, "min(facts.lease_s, LIFETIME_S)", "0"),
     "address before its port filter": Mutation(Planner.plan, "address in blocked", "False"),
     "working address given up": Mutation(Fault.breaks, "address in self.addresses", "True"),
-    "unfit node takes new addresses": Mutation(Verdicts.ranks, "self.fit", "self._unbroken[0]"),
+    "unfit node takes new addresses": Mutation(Verdicts.__init__, "steady.difference(faults)", "steady"),
 }
 
 

@@ -9,8 +9,15 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple, TypeAlias
 
-Effect: TypeAlias = Literal["degraded", "local-only", "broken"]
-"""Which addresses a node cannot serve: only the listed ones, those without a local endpoint, or all."""
+Effect: TypeAlias = Literal["selective", "degraded", "local-only", "broken"]
+"""
+Which addresses a node cannot serve.
+
+- `selective`: the listed ones.
+- `degraded`: the listed ones, and possibly any that it does not hold yet.
+- `local-only`: those without an endpoint on the node.
+- `broken`: all.
+"""
 
 # The kinds of faults, which are also the kinds of their findings.
 ADDRESS_FILTERED = "service-address-filtered"
@@ -26,6 +33,7 @@ RULES_LOST = "kube-proxy-rules-flushed"
 API, KUBE_PROXY, CILIUM = "api", "kube-proxy", "cilium"
 DEFAULT_ROUTE = {4: "route4", 6: "route6"}
 PROXY_RULES = {4: "rules4", 6: "rules6"}
+IPVS = "ipvs"
 
 
 class Fault(NamedTuple):
@@ -40,6 +48,8 @@ class Fault(NamedTuple):
     mode: str = ""
     addresses: frozenset[str] = frozenset()
     """The Service addresses that are known to be broken on the node."""
+    needs: str = ""
+    """The prerequisite without which another node is no better, if any."""
 
     def covers(self, device: str, version: int, mode: str) -> bool:
         """Returns whether the fault is part of the verdict for such addresses on an interface."""

@@ -186,7 +186,10 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         # COMPAT(0.6.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
-        **{key: [[*it[:-1], sorted(it.addresses)] for it in values[key] or ()] for key in _FAULTS},
+        **{
+            key: [it._asdict() | {"addresses": sorted(it.addresses)} for it in values[key] or ()]
+            for key in _FAULTS
+        },
     }
     return {key: value for key, value in document.items() if values[key] != _DEFAULTS[key]}
 
@@ -278,15 +281,11 @@ def _parse_link(
 
 
 def _parse_fault(entry: Any) -> Fault:
-    kind, why, effect, device, version, mode, addresses = entry[: len(Fault._fields)]
     return Fault(
-        _require_type(str, kind),
-        _require_type(str, why),
-        effect if effect in get_args(Effect) else "degraded",
-        _require_type(str, device),
-        _require_type(int, version),
-        _require_type(str, mode),
-        frozenset(_require_type(str, text) for text in addresses),
+        effect=entry["effect"] if entry["effect"] in get_args(Effect) else "degraded",
+        version=_require_type(int, entry["version"]),
+        addresses=frozenset(_require_type(str, text) for text in entry["addresses"]),
+        **{key: _require_type(str, entry[key]) for key in ("kind", "why", "device", "mode", "needs")},
     )
 
 
@@ -308,8 +307,8 @@ def encode_profile(profile: NodeProfile, bytes_max: int, *, may_compress: bool =
     """
     Encodes a profile for gossip, in at most `bytes_max` bytes.
 
-    If the profile is too large, even when compressed, it first loses redundant interface addresses, then its
-    terms and the addresses of its faults, and then links.
+    If the profile is too large, even when compressed, it first loses redundant interface addresses, then the
+    addresses of its faults, then its terms, and then links.
     COMPAT(0.7.0, running): that release cannot read a compressed profile.
     """
     published = profile._replace(
@@ -324,9 +323,11 @@ def encode_profile(profile: NodeProfile, bytes_max: int, *, may_compress: bool =
         return content
     links = sorted(map(_shorten_link, published.links), key=lambda link: not link.is_default)
     published = published._replace(links=tuple(links))
-    if len(_encode(published)) > bytes_max:
-        faults = published.faults and tuple(it._replace(addresses=frozenset()) for it in published.faults)
-        published = published._replace(terms=None if published.terms else published.terms, faults=faults)
+    if published.faults and len(_encode(published)) > bytes_max:
+        faults = tuple(fault._replace(addresses=frozenset()) for fault in published.faults)
+        published = published._replace(faults=faults)
+    if published.terms and len(_encode(published)) > bytes_max:
+        published = published._replace(terms=None)
     while len(content := _encode(published)) > bytes_max:
         published = (
             published._replace(links=published.links[: len(published.links) // 2])

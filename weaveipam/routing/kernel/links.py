@@ -17,7 +17,6 @@ from weaveipam.routing.model import DeviceState
 _IFINFO = struct.Struct("=2xHiI4x")
 """The hardware type, index and flags in an `ifinfomsg`."""
 _IFF_UP, _IFF_LOOPBACK, _IFF_POINTOPOINT, _IFF_NOARP, _IFF_SLAVE = 0x1, 0x8, 0x10, 0x80, 0x800
-_IFF_PROMISC = 0x100
 _IFF_RUNNING, _IFF_LOWER_UP = 0x40, 0x10000
 """After a loss of carrier, the kernel clears `_IFF_RUNNING` up to a second later than `_IFF_LOWER_UP`."""
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
@@ -72,7 +71,6 @@ def decode_link(entry: bytes) -> DeviceState:
         alias=string(values.get(_IFLA_IFALIAS)),
         settings={name: data.get(key, b"") for name, key in _SETTINGS.get(kind, {}).items()},
         parent=integer(values.get(_IFLA_LINK)) if has_siblings and _IFLA_LINK_NETNSID not in values else 0,
-        is_promiscuous=bool(flags & _IFF_PROMISC),
     )
 
 

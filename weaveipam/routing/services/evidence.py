@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from itertools import chain
 
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE, PROXY_RULES, Fault
+from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE, IPVS, PROXY_RULES, Fault
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.filter_watch import FilterWatch
 from weaveipam.routing.services.interfaces import Interfaces
@@ -36,14 +36,17 @@ class HostEvidence:
     @property
     def observed(self) -> dict[str, bool]:
         routes = {name: version in self._host.default_versions for version, name in DEFAULT_ROUTE.items()}
-        return routes | {PROXY_RULES[version]: has for version, has in self.proxy_rules.items()}
+        return (
+            routes
+            | {IPVS: self._host.has_ipvs}
+            | {PROXY_RULES[version]: has for version, has in self.proxy_rules.items()}
+        )
 
     def investigate(self, now: float) -> Iterator[ReadProxyRules | ProbeFilter]:
         """Yields the requests that follow a read of the host."""
         response = self._session.response
         if response.checks_proxy_rules:
             yield ReadProxyRules()
-        # A node ignores ARP from an address that it has itself, and with IPVS, all nodes have all addresses.
         can_probe = self._config.monitor_paths and self._host.facts.can_probe and not self._host.has_ipvs
         yield from self.filters.step(response.watched if can_probe else (), self._uncontested, now)
 

@@ -85,7 +85,7 @@ class FilterWatch:
             state.fault = Fault(
                 ADDRESS_FILTERED,
                 _WHY.format(probe.device, min(map(str, dropped))),
-                "broken" if len(dropped) == len(probe.addresses) else "degraded",
+                "broken" if len(dropped) == len(probe.addresses) else "selective",
                 probe.device,
                 probe.own.version,
                 addresses=frozenset(map(str, dropped)),

@@ -40,7 +40,7 @@ class LinkRoutes(NamedTuple):
     on_link: Sequence[tuple[int, Prefix]] = ()
     """The device index and the subnet of each configured route without a gateway, in any table."""
     default_versions: Collection[int] = ()
-    """The IP versions that have a default route, in any table."""
+    """The IP versions that have a default route in the main table."""
 
 
 class KernelSupport(NamedTuple):

@@ -16,6 +16,7 @@ from simulations.testbeds.hosts.announcing_cluster import create_service, create
 from simulations.testbeds.installation import ACCOUNT, apply, install
 from weaveipam.daemon.kubernetes.services.cache import (
     ServiceCache,
+    read_service,
 )
 from weaveipam.daemon.kubernetes.services.endpoints import NAMES_MAX
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
@@ -220,6 +221,34 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
 
 
 @pytest.mark.slow
+@pytest.mark.slow
+async def test_an_interrupted_watch(own_api_server: ApiServer) -> None:
+    """The cache knows that it is not watching, and notices the recovery although no Service changes."""
+    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as client, following(client) as until:
+        await until(lambda it: it.cache.is_watching)
+        await asyncio.to_thread(own_api_server.stop)
+        await until(lambda it: not it.cache.is_watching)
+        await asyncio.to_thread(own_api_server.start)
+        await until(lambda it: it.cache.is_watching)
+
+
+@pytest.mark.parametrize(
+    ("label", "selector", "is_local"),
+    [
+        ("cilium.io/ingress", None, False),
+        ("io.cilium.gateway/owning-gateway", None, False),
+        ("cilium.io/ingress", {"app": "web"}, True),
+        ("gateway.networking.k8s.io/gateway-name", None, True),
+    ],
+)
+def test_every_node_serves_ciliums_proxy(label: str, selector: object, *, is_local: bool) -> None:
+    """The policy `Local` needs no endpoint on the node only for Cilium's own Services."""
+    metadata = {"namespace": "a", "name": "b", "creationTimestamp": "", "labels": {label: "true"}}
+    spec = {"selector": selector, "externalTrafficPolicy": "Local"}
+
+    assert is_local == read_service({"metadata": metadata, "spec": spec}).is_local
+
+
 def test_facts_on_the_disk(tmp_path: Path) -> None:
     """A snapshot is read back as written. An empty snapshot has no file, and a damaged file is ignored."""
     file = tmp_path / "facts"

@@ -9,6 +9,7 @@ import pytest
 
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Link, NodeProfile
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
@@ -16,6 +17,7 @@ from weaveipam.daemon.kubernetes.services.preview import Candidate, Takeover, pr
 
 ADDRESS = "10.0.0.200"
 CONTROL_PLANE = {name: {"is_excluded": True} for name in "ab"}
+BROKEN = {"faults": (Fault("kind", "is ill", "broken"),)}
 HELD = {"a": {"terms": {ADDRESS: 2}}}
 
 
@@ -35,6 +37,8 @@ HELD = {"a": {"terms": {ADDRESS: 2}}}
         ({**CONTROL_PLANE, "service": {"endpoints": []}}, "blocked", None, EXCLUDED),
         ({**CONTROL_PLANE, "pool": {"services": "remote"}}, "blocked", None, EXCLUDED),
         ({"b": {"is_excluded": True}, "service": {"is_local": True}}, "blocked", None, "Local"),
+        ({"a": BROKEN, "b": {"faults": ()}}, "expected", "b", "resets"),
+        ({"a": BROKEN, "b": BROKEN}, "blocked", None, "a is ill"),
         ({"candidate": {"class_name": "metallb"}}, "blocked", None, "other-classes"),
         ({"takeover": {"classes": ()}}, "disabled", None, "services.enabled"),
         ({"service": {"endpoints": [], "is_local": True}}, "idle", None, "no endpoint"),

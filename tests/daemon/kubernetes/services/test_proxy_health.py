@@ -46,6 +46,17 @@ def test_an_address_stays_until_its_rules_are_outdated(response: Response, chang
     assert [] == segment.findings()
 
 
+def test_hidden_backends_count_as_changed() -> None:
+    """The address of Cilium's Ingress leaves a dead agent, because its endpoints never show a change."""
+    segment = proxied("ab")
+    segment.change("a", hides_backends=True)
+    segment.run(10)
+    segment.proxies["a"] = "closed"
+    segment.run(MOVED_S)
+
+    assert "b" == segment.holders("a")
+
+
 def test_a_change_of_mode_needs_no_new_rules() -> None:
     """An address stays when only the way of announcing it changes."""
     segment = proxied()

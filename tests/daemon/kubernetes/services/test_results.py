@@ -162,6 +162,7 @@ def change_node(world: World, rng: Random) -> None:
     )
     scope = rng.choice(["", "", "eth0", "eth1"]), rng.choice([0, 4]), rng.choice(["", "", "local"])
     fault = Fault("kind", "why", rng.choice(get_args(Effect)), *scope, frozenset(rng.sample(ADDRESSES, 3)))
+    fault = fault._replace(needs=rng.choice(["", API, KUBE_PROXY]))
     changes: list[dict[str, Any]] = [
         {"links": (link._replace(state=rng.choice(["recovering", "down", "unused"])),)},
         {"links": (link._replace(name="bond0"),)},
@@ -307,7 +308,7 @@ class IgnoresOpenChoices(ElectionResults):
 def test_a_missed_invalidation_is_found(defect: type[ElectionResults]) -> None:
     """The comparison with the full election fails if a kind of change is ignored."""
     with pytest.raises(AssertionError):
-        compare_with_full_election(0, defect)
+        compare_with_full_election(1, defect)
 
 
 @pytest.mark.parametrize("size", [10, pytest.param(300, marks=pytest.mark.slow)])

@@ -111,6 +111,43 @@ def test_a_broken_address_moves_only_to_a_fit_node() -> None:
     assert "a has lost its IPv4 default route" in segment.entry("b", "a")["why"]
 
 
+def test_a_restart_makes_no_node_fit() -> None:
+    """A rollout moves no address between two nodes that have both lost their default route."""
+    segment = healthy()
+    segment.endpoints.update(a="ab", b="ab")
+    for name in "ab":
+        segment.change(name, is_local=True)
+        begin(segment, Faults.lost_default_route, name)
+    segment.run(VERDICT_S)
+    segment.restart("ba", 30)
+
+    assert "" == takers(segment)
+
+
+def test_a_node_that_never_had_the_prerequisite_is_no_substitute() -> None:
+    """An address passes over a node with an endpoint, for one that is known to have a healthy kube-proxy."""
+    segment = Segment("abc")
+    segment.proxies.update(a="healthy", c="healthy")
+    segment.endpoints["a"] = "ab"
+    segment.run(5)
+    begin(segment, Faults.outdated_proxy, "a")
+    segment.run(VERDICT_S)
+
+    assert "c" == takers(segment)
+
+
+def test_removing_kube_proxy_moves_nothing() -> None:
+    """A node that no longer checks kube-proxy's rules does not claim to have them."""
+    segment = healthy()
+    segment.proxies = dict.fromkeys("abc", "closed")
+    segment.run(15)
+    segment.restart("c")
+    segment.flushed.update("abc")
+    segment.run(VERDICT_S)
+
+    assert "" == takers(segment)
+
+
 def test_verdicts_count_once_all_daemons_support_them() -> None:
     """During an upgrade, a new cause is only reported."""
     segment = healthy("abcd")
@@ -134,6 +171,9 @@ def test_a_node_with_outdated_endpoints_does_not_compete() -> None:
     segment.unwatching.add("a")
     segment.endpoints["a"] = "b"
     segment.run(20)
+    segment.restart("a")
+    segment.unwatching.update("bc")
+    segment.run(20)
 
     segment.assert_calm()
     assert "b" == takers(segment)
@@ -144,9 +184,9 @@ def test_every_node_is_filtered() -> None:
     segment = healthy("ab")
     segment.endpoints["b"] = ""
     segment.filtered.update("ab")
-    segment.run(8 * MEMORY_S[0])
+    segment.run(5 * MEMORY_S[0])
     times = [at for at, _, verb, _ in segment.changes if verb == "takes"]
-    assert [1, 1, 2, 2] == [(later - at) // MEMORY_S[0] for at, later in pairwise(times)]
+    assert [1, 1, 2] == [(later - at) // MEMORY_S[0] for at, later in pairwise(times)]
     assert [(name, fitness.ADDRESS_FILTERED) for name in "ab"] == segment.findings()
 
     segment.filtered = {segment.holders("a")}
@@ -156,14 +196,17 @@ def test_every_node_is_filtered() -> None:
 
 
 def test_a_filter_for_one_address() -> None:
-    """The addresses that port security allows stay on the node."""
+    """The addresses that port security allows stay on the node, and can still move to it."""
     segment = healthy("ab")
     segment.allowed = {*segment.addresses.values()}
     segment.filtered.add("a")
     segment.add_service("new", "a")
-    segment.run(VERDICT_S)
-
+    segment.run(2 * VERDICT_S)
     assert ["a", "b"] == [segment.holders("a"), segment.holders("new")]
+
+    begin(segment, Faults.lost_default_route, "b")
+    segment.run(VERDICT_S)
+    assert ["a", "b"] == [segment.holders("b"), segment.holders("new")]
 
 
 def test_an_address_on_a_bridge_follows_its_endpoint() -> None:

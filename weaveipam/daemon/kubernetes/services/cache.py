@@ -124,7 +124,7 @@ class ServiceCache:
     @property
     def is_watching(self) -> bool:
         """Whether changes to the Services and their endpoints arrive."""
-        return self._services is not None and not self.interruptions
+        return self._services is not None and self._endpoints.is_complete and not self.interruptions
 
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
@@ -293,13 +293,13 @@ def read_service(item: Object) -> AnnouncedService:
     addresses = [checked for announced in announced_by(item) if (checked := _normalize(announced))]
     # Without a selector, an endpoint is assumed to exist until the Service has an EndpointSlice.
     endpoints = () if spec.get("selector") else ("",)
-    is_cilium_proxy = endpoints and not _CILIUM_LABELS.isdisjoint(metadata.get("labels") or ())
+    is_cilium_proxy = bool(endpoints) and not _CILIUM_LABELS.isdisjoint(metadata.get("labels") or ())
     is_local = spec.get("externalTrafficPolicy") == "Local" and not is_cilium_proxy
     name = _name_of(item)
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
     ports = () if kube_proxy_skip_label(item) else ports_of(item)
     service = AnnouncedService(name, addresses, is_local, endpoints, ports, metadata["creationTimestamp"])
-    return service._replace(announcers=announcers_in(item))
+    return service._replace(announcers=announcers_in(item), hides_backends=is_cilium_proxy)
 
 
 def _normalize(announced: Announced) -> Announced | None:

@@ -357,7 +357,7 @@ class Candidates:
         # COMPAT(0.6.0, running): that release would not take an address that the hash gives to such a node.
         if cordoned and not all(nodes[name].avoids_cordoned for name in up):
             cordoned = frozenset()
-        verdicts = Verdicts(self._faults_on(rule, links), steady, responsive)
+        verdicts = Verdicts(self._faults_on(rule, links), steady, responsive, nodes)
         return Segment(
             up, frozenset(up), responsive, steady, allowed, why_none, supports_incumbents, cordoned, verdicts
         )

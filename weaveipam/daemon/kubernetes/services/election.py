@@ -33,7 +33,6 @@ from typing import NamedTuple, TypeVar
 
 from weaveipam.client import responses
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.core.protocol.fitness import API
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import (
     EXCLUDED_ADVICE,
@@ -165,9 +164,9 @@ class NodeElection:
         """
         Returns the only nodes whose changes can alter a choice, or None if any node's can.
 
-        An ordinary local address is with a steady node that can serve it as an incumbent, or else is fit and
-        has an endpoint. Only another holder, or another node with an endpoint, can then take it. A remote
-        address is announced while one candidate remains.
+        An ordinary local address is with a steady node that can serve it as an incumbent, or else has an
+        endpoint while all nodes are fit. Only another holder, or another node with an endpoint, can then take
+        it. A remote address is announced while one candidate remains.
         """
         address = parse_address(choice.address)
         if choice.address in self._owners or address in self._roles:
@@ -189,7 +188,7 @@ class NodeElection:
         holders = self._terms.get(choice.address, {})
         if node in self._incumbents(holders, segment, services):
             return None if segment.verdicts.breaking(node, choice.address, services) else tuple(holders)
-        return (*holders, *endpoints) if node in endpoints and node in segment.verdicts.fit else None
+        return (*holders, *endpoints) if node in endpoints and not segment.verdicts.faults else None
 
     def rival_terms(self, addresses: Iterable[str]) -> dict[str, int]:
         """Returns the highest term among the other nodes for each of these addresses that they hold."""
@@ -321,8 +320,8 @@ class NodeElection:
         return self._choose_local(choice, rule, services)
 
     def _assume_endpoints(self, address: str, services: Sequence[AnnouncedService]) -> list[AnnouncedService]:
-        """Makes the holders that know the current endpoints eligible, so that this node does not compete."""
-        holders = [name for name in self._terms.get(address, ()) if API in self._profiles[name].prerequisites]
+        """Makes all holders eligible, so that outdated endpoints do not let this node compete with them."""
+        holders = self._terms.get(address, ())
         return [it._replace(endpoints=[*it.endpoints, *holders]) if it.is_local else it for it in services]
 
     def has_substitute(self, choice: NodeChoice, services: Sequence[AnnouncedService]) -> bool:
@@ -513,7 +512,7 @@ class NodeElection:
             why = f"this node has the label {EXCLUDED}"
         verdicts = self._candidates.remote(rule).verdicts
         fault = verdicts.breaking(self._me, choice.address, services)
-        if fault and self._me in nodes and not verdicts.fit.isdisjoint(nodes):
+        if fault and self._me in nodes and not verdicts.substitutes(fault.needs).isdisjoint(nodes):
             return choice._replace(announced=True, why=f"this node {fault.why}")
         return choice._replace(here=self._me in nodes, announced=True, why=why)
 

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.fitness import API, KUBE_PROXY
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, IPVS, KUBE_PROXY, PROXY_RULES
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
@@ -193,18 +193,25 @@ class ElectionState:
             self._verdict.update((), now)
             return None
         presence = self.results.election.presence
+        if self._own is None:  # the detectors need time to find the faults of the previous process again
+            self._verdict.hold_down(presence.own.faults or (), now)
         own = self._links.apply(own, self._watched, presence, now)
         self._proxy = proxy = proxy_in_use(inputs.proxies, presence.elsewhere)
         self.prerequisites = remember(self.prerequisites, own.local.observed)
         known = {**self.prerequisites, API: now < self._timers.watching_until, proxy.name: proxy.is_healthy}
+        if proxy.name != KUBE_PROXY:
+            known = {name: has for name, has in known.items() if name not in PROXY_RULES.values()}
+        # A node ignores ARP from an address that it has itself, and with IPVS, it has all of them.
+        ignored = ADDRESS_FILTERED if IPVS in presence.elsewhere else None
         evidence = [
-            *map(Evidence, own.local.evidence),
+            *(Evidence(fault) for fault in own.local.evidence if fault.kind != ignored),
             *self._links.evidence(now),
             *find_losses(known, presence.elsewhere),
         ]
         if proxy.is_failing:
-            outdated = proxy.outdated if proxy.name in presence.elsewhere else ()
-            broken = self.results.addresses_to_give_up(outdated, own.local.held, is_confirmed=proxy.is_down)
+            broken = self.results.addresses_to_give_up(
+                proxy.outdated, own.local.held, is_confirmed=proxy.is_down
+            )
             evidence.append(proxy.evidence(broken))
         return own._replace(
             faults=self._verdict.update(evidence, now),

@@ -42,7 +42,7 @@ class ElectionTimers:
         """Until when the nodes without a profile count as alive."""
         self.holding_until = math.inf
         """Until when the node may keep its addresses, because its pod is not ready."""
-        self.watching_until = math.inf
+        self.watching_until = -math.inf
         """Until when the Services count as current, although they are not being watched."""
         self._reported_at = -math.inf
         self._delivered: str | None = ""

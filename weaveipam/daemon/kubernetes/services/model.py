@@ -32,6 +32,8 @@ class AnnouncedService(NamedTuple):
     """The announcers that the Service's group allows. The settings of the address's pool take precedence."""
     backends: int = 0
     """A checksum of the endpoints' addresses and ports, which changes when kube-proxy's rules must change."""
+    hides_backends: bool = False
+    """Whether the endpoints do not show the backends, as for Cilium's Ingress. It is not stored."""
 
 
 class NodeChoice(NamedTuple):

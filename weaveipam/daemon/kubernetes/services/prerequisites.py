@@ -36,6 +36,5 @@ def remember(known: Mapping[str, bool], observed: Mapping[str, bool]) -> dict[st
 def find_losses(known: Mapping[str, bool], elsewhere: Container[str]) -> Iterator[Evidence]:
     """Yields the evidence for each lost prerequisite, given those that other live nodes have."""
     for name, fault in _LOSSES.items():
-        is_needed = fault.kind != fitness.RULES_LOST or fitness.KUBE_PROXY in known
-        if is_needed and known.get(name) is False and name in elsewhere:
-            yield Evidence(fault)
+        if known.get(name) is False and name in elsewhere:
+            yield Evidence(fault._replace(needs=name))

@@ -61,7 +61,9 @@ class ProxyStatus(NamedTuple):
     def evidence(self, broken: Iterable[str]) -> Evidence:
         """Returns the evidence of a failing proxy, for which the node should give up `broken` addresses."""
         why = f"does not follow changes to Services, because its {_TITLES[self.name]} "
-        fault = Fault(PROXY_DOWN, why + _SYMPTOMS[self.response], addresses=frozenset(broken))
+        fault = Fault(
+            PROXY_DOWN, why + _SYMPTOMS[self.response], addresses=frozenset(broken), needs=self.name
+        )
         return Evidence(fault, confirm_s=0 if self.is_down else math.inf)
 
 
@@ -131,6 +133,8 @@ class ProxyHealth:
         for name, service in changes.items():
             if service is None:
                 self._changed_at.pop(name, None)
+            elif service.hides_backends:
+                self._changed_at[name] = math.inf
             elif name not in known or _rule_inputs(known[name]) != _rule_inputs(service):
                 self._changed_at[name] = now
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from weaveipam.core.protocol.fitness import Fault
+from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous, without
 
@@ -19,15 +20,29 @@ class Verdicts:
     """
 
     def __init__(
-        self, faults: Mapping[str, tuple[Fault, ...]], steady: frozenset[str], responsive: frozenset[str]
+        self,
+        faults: Mapping[str, tuple[Fault, ...]],
+        steady: frozenset[str],
+        responsive: frozenset[str],
+        profiles: Mapping[str, NodeProfile],
     ) -> None:
+        self._profiles = profiles
         self.faults = faults
         self._steady = steady
         self.fit = steady.difference(faults)
+        self._substitutes = {"": self.fit}
         effects = {name: {fault.effect for fault in found} for name, found in faults.items()}
         self._local_only = steady.intersection(name for name in faults if effects[name] == {"local-only"})
+        self._selective = steady.intersection(name for name in faults if effects[name] == {"selective"})
         broken = [name for name in faults if "broken" in effects[name]]
         self._unbroken = steady.difference(broken), responsive.difference(broken)
+
+    def substitutes(self, prerequisite: str) -> frozenset[str]:
+        """Returns the fit nodes that have a prerequisite, or all of them for an empty one."""
+        if prerequisite not in self._substitutes:
+            names = (name for name in self.fit if prerequisite in self._profiles[name].prerequisites)
+            self._substitutes[prerequisite] = frozenset(names)
+        return self._substitutes[prerequisite]
 
     def breaking(self, name: str, address: str, services: Sequence[AnnouncedService]) -> Fault | None:
         """Returns a fault that keeps a node from serving an address, or None."""
@@ -44,10 +59,13 @@ class Verdicts:
             return
         holders = self._steady.intersection(incumbents)
         # An address leaves its node only if it is broken there, and only for a node that can serve it.
-        yield frozenset(name for name in holders if not self.breaking(name, address, services))
-        yield self.fit
+        broken = {name: fault for name in holders if (fault := self.breaking(name, address, services))}
+        yield holders.difference(broken)
+        yield self.substitutes(max((fault.needs for fault in broken.values()), default=""))
+        yield frozenset(name for name in self._selective if not self.breaking(name, address, services))
         yield self._local_only.intersection(name for service in services for name in service.endpoints)
         yield holders
+        yield self.fit
         yield from self._unbroken
 
 

@@ -47,7 +47,7 @@ def write_snapshot(file: Path, snapshot: Snapshot) -> None:
     with contextlib.suppress(OSError):
         if snapshot.services:
             # COMPAT(0.6.0, stored): that release ignores the last two elements, and uses `local` mode.
-            services = [(it.name, without_layer2(it.addresses), *it[2:-1]) for it in snapshot.services]
+            services = [(it.name, without_layer2(it.addresses), *it[2:-2]) for it in snapshot.services]
             backends = {service.name: service.backends for service in snapshot.services}
             layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
             # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.

@@ -44,8 +44,8 @@ CAUSES: Mapping[str, Cause] = {
         confirm_s=20,
     ),
     fitness.BRIDGE_DROPS: Cause(
-        "The cause is bridge-nf-call-iptables, which Kubernetes usually needs. Make the bridge promiscuous, "
-        "also in the node's network configuration: ip link set {device} promisc on",
+        "Set net.bridge.bridge-nf-call-iptables and -ip6tables to 0, unless your pods are on a bridge too. "
+        "Otherwise let the pod network use a tunnel, or give the Services externalTrafficPolicy: Local",
         confirm_s=20,
     ),
     fitness.LINK_DEAD: Cause("Check the VLANs of the switch port, and any bond or bridge below {device}", 20),
@@ -66,7 +66,11 @@ CAUSES: Mapping[str, Cause] = {
         delay_s=2,
     ),
     # kube-proxy restores deleted chains within its default `syncPeriod` of 30 seconds.
-    fitness.RULES_LOST: Cause("Restart kube-proxy on that node, because it can take an hour to notice", 40),
+    fitness.RULES_LOST: Cause(
+        "Restart kube-proxy on that node, because it can take an hour to notice. If another program has "
+        f"replaced it, {_FORGET.format('prerequisites')}",
+        confirm_s=40,
+    ),
 }
 
 
@@ -105,13 +109,18 @@ class OwnVerdict:
         records = self._records.values()
         return [*self._ended.values(), *(at for it in records for at in (it.counts_at, it.confirmed_at))]
 
+    def hold_down(self, faults: Iterable[Fault], now: float) -> None:
+        """Keeps the node unfit for `HOLD_DOWN_S` wherever these faults applied."""
+        self._ended |= dict.fromkeys(map(_key_of, faults), now + HOLD_DOWN_S)
+
     def update(self, evidence: Iterable[Evidence], now: float) -> tuple[Fault, ...]:
         """Takes all current evidence, and returns the faults to publish."""
         self._records = dict(self._record(it, now) for it in evidence)
         confirmed = {key: it.fault for key, it in self._records.items() if now >= it.confirmed_at}
-        ended = self._ended | dict.fromkeys(self._confirmed.keys() - confirmed.keys(), now + HOLD_DOWN_S)
-        self._confirmed, self._ended = confirmed, {key: at for key, at in ended.items() if now < at}
-        faults = {key: Fault(key[0], "has just recovered", "degraded", *key[1:]) for key in self._ended}
+        self.hold_down((fault for key, fault in self._confirmed.items() if key not in confirmed), now)
+        self._confirmed = confirmed
+        self._ended = {key: at for key, at in self._ended.items() if now < at}
+        faults = {key: Fault(key[0], "was recently unfit", "degraded", *key[1:]) for key in self._ended}
         faults |= {key: _unconfirmed(it.fault) for key, it in self._records.items() if now >= it.counts_at}
         return tuple(fault for _, fault in sorted((faults | confirmed).items()))
 
@@ -132,11 +141,15 @@ class OwnVerdict:
 
     def _record(self, evidence: Evidence, now: float) -> tuple[_Key, _Record]:
         fault, cause = evidence.fault, _cause_of(evidence.fault)
-        key = fault.kind, fault.device, fault.version, fault.mode
+        key = _key_of(fault)
         since = self._records[key].since if key in self._records else now
         delay_s = cause.delay_s if evidence.delay_s is None else evidence.delay_s
         confirm_s = cause.confirm_s if evidence.confirm_s is None else evidence.confirm_s
         return key, _Record(fault, since, since + delay_s, since + confirm_s)
+
+
+def _key_of(fault: Fault) -> _Key:
+    return fault.kind, fault.device, fault.version, fault.mode
 
 
 def _cause_of(fault: Fault) -> Cause:
@@ -144,5 +157,5 @@ def _cause_of(fault: Fault) -> Cause:
 
 
 def _unconfirmed(fault: Fault) -> Fault:
-    """Returns a fault without its effect on a whole link. A detector vouches for single addresses itself."""
+    """Returns a fault that breaks no address yet. The detector of a `degraded` one times that itself."""
     return fault if fault.effect == "degraded" else fault._replace(effect="degraded", addresses=frozenset())

@@ -163,7 +163,8 @@ class ServiceHost:
 
     def _is_relevant(self, header: RouteHeader) -> bool:
         is_configured = header.protocol not in (self._config.protocol, RTPROT_KERNEL)
-        return header.kind == RTN_UNICAST and (not header.length or (is_configured and not header.is_single))
+        is_subnet = is_configured and header.length > 0 and not header.is_single
+        return header.kind == RTN_UNICAST and (is_subnet or header.is_default)
 
     def _read_routes(self) -> LinkRoutes:
         routes = [*dump_routes(self._netlink, self._is_relevant, type=RTN_UNICAST)]
@@ -171,11 +172,11 @@ class ServiceHost:
             (device, it.prefix) for it in routes for device, via in it.hops if it.prefix.prefixlen and not via
         ]
         versions = {it.prefix.version for it in routes if not it.prefix.prefixlen}
-        return LinkRoutes(default_hops(it for it in routes if it.table == MAIN_TABLE), on_link, versions)
+        return LinkRoutes(default_hops(routes), on_link, versions)
 
     def _read_bridged(self, devices: Iterable[DeviceState]) -> set[tuple[str, int, Address]]:
-        """Returns `HostFacts.bridged`. A promiscuous bridge also routes a copy of such a packet."""
-        bridges = [it for it in devices if it.kind == "bridge" and not it.is_promiscuous]
+        """Returns `HostFacts.bridged`."""
+        bridges = [it for it in devices if it.kind == "bridge"]
         versions = [key for key, name in _BRIDGE_SYSCTLS.items() if bridges and read_sysctl(name, "bridge")]
         return {
             (bridge.name, route.prefix.version, via)

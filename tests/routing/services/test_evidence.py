@@ -1,0 +1,120 @@
+"""What a host and its neighbours can find out about its fitness, in a real kernel."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+from ipaddress import ip_address
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from support.holding import V4, V6, Node, local
+from support.patience import PATIENCE_S
+from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE
+from weaveipam.routing.check.cilium import cilium_findings
+from weaveipam.routing.check.unanswered import unanswered_findings
+from weaveipam.routing.services.messages import Place, ReadHost
+from weaveipam.routing.services.node_probe import Target
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.slow,
+    pytest.mark.skipif(not shutil.which("nft"), reason="needs nft"),
+]
+
+NEIGHBOUR = Target("b", ip_address("172.30.0.2"), "02:00:00:00:00:02", "eth0", ip_address("172.30.0.1"))
+BRIDGE = f"""
+ip address flush dev eth0; ip link add br0 up type bridge; ip link set eth0 master br0
+ip address add 172.30.0.1/24 dev br0; ip route add 10.9.0.0/24 via 172.30.0.2
+nft 'table ip proxy {{
+  chain before {{ type nat hook prerouting priority -100; ip daddr {V4} dnat to 10.9.0.5; }}
+  chain after {{ type nat hook postrouting priority 100; ip daddr 10.9.0.5 masquerade; }}
+}}'
+"""
+
+
+def run(namespace: str, script: str) -> None:
+    """Runs shell commands on a host."""
+    within(namespace, lambda: subprocess.run(["sh", "-ec", script], check=True))
+
+
+@pytest.fixture
+def node(segments: Segments) -> Iterator[Node]:
+    """A host that has read its kernel."""
+    with closing(Node(segments.add("a", 0, 1))) as made:
+        made.reconcile()
+        yield made
+
+
+def test_the_default_route(node: Node) -> None:
+    """The kernel reports its loss, other tables do not count, and routes to pods cause no read."""
+
+    def has_route_after(script: str) -> bool:
+        run(node.namespace, script)
+        node.take()
+        return node.announcer.profile().local.observed[DEFAULT_ROUTE[4]]
+
+    assert not has_route_after("ip route flush exact 0/0")
+    assert not has_route_after("ip route add default via 172.30.0.2 table 7")
+    assert has_route_after("ip route add default via 172.30.0.2")
+    node.actions.clear()
+    assert has_route_after("ip route add 10.9.0.0/24 via 172.30.0.2; ip route add 10.8.0.1 dev eth0")
+    assert not any(isinstance(action, ReadHost) for action in node.actions)
+
+
+@pytest.mark.skipif(not Path("/proc/sys/net/bridge").exists(), reason="needs the module br_netfilter")
+@pytest.mark.parametrize("cure", ["", "echo 0 >/proc/sys/net/bridge/bridge-nf-call-iptables"])
+def test_a_bridge(segments: Segments, node: Node, cure: str) -> None:
+    """A bridge has a fault exactly if a client gets no response from a pod on the neighbour."""
+    run(segments.add("b", 0, 2), "ip address add 10.9.0.5 dev lo")
+    run(client := segments.add("client", 0, 3), f"ip route add {V4} via 172.30.0.1")
+    for name in ("net.ipv4.ip_forward", "net.bridge.bridge-nf-call-iptables"):
+        set_sysctl(node.namespace, name, "1")
+    run(node.namespace, BRIDGE + cure)
+    with pytest.raises(ConnectionRefusedError if cure else TimeoutError):
+        within(client, lambda: socket.create_connection((V4, 80), PATIENCE_S if cure else 2))
+
+    node.watched = [NEIGHBOUR._replace(device="br0")]
+    node.announcer.note_proxy_rules({4: True}, 0)
+    node.reconcile()
+
+    found = [(fault.kind, fault.device) for fault in node.read_profile().local.evidence]
+    assert ([] if cure else [(BRIDGE_DROPS, "br0")]) == found
+
+
+@pytest.mark.parametrize(
+    ("dropped", "expected"),
+    [("udp dport 9", []), (f"arp daddr ip {V4}", [V4]), ("ip6 daddr ff02::1:ff00:200", [V6]), ("", [])],
+    ids=["healthy", "wi-fi", "mld-snooping", "node-is-down"],
+)
+def test_an_unanswered_address(segments: Segments, node: Node, dropped: str, expected: list[str]) -> None:
+    """A neighbour's address is reported if requests for it are lost, but not those for the neighbour."""
+    choices = {ip_address(text): local(text)._replace(mode="layer2", node="b") for text in (V4, V6)}
+    links = {link.name: link for link in node.read_profile().links}
+    chain = f"chain pass {{ type filter hook forward priority 0; {dropped} drop; }}"
+    run(segments.switch, f"nft 'table bridge chip {{ {chain}; }}'")
+    with closing(Node(segments.add("b", 0, 2))) as holder:
+        holder.reconcile(*choices.values())
+        reports = within(node.namespace, lambda: unanswered_findings(lambda: choices, [NEIGHBOUR], links))
+
+    assert expected == [dict(report.fields)["address"] for report in reports]
+
+
+def test_an_interface_that_cilium_ignores(node: Node) -> None:
+    """An interface without an address is reported beside Cilium, until it has a route."""
+    held = {ip_address("203.0.113.1"): frozenset(Place("layer2", name, 32) for name in ("eth0", "eth1"))}
+
+    def count_after(script: str) -> int:
+        run(node.namespace, script)
+        links = {link.name: link for link in node.read_profile().links}
+        return within(node.namespace, lambda: len([*cilium_findings(held, links)]))
+
+    assert 0 == count_after("ip link add eth1 up type bridge")
+    assert 1 == count_after("ip link add cilium_host type bridge")
+    assert 0 == count_after("ip route add 203.0.113.0/24 dev eth1")

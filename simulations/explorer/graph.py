@@ -226,9 +226,7 @@ class Graph:
         shell = self._shells.get(reachable)
         if shell is None:
             world = self.world
-            shell = Shell(
-                self._rules, reachable, world.leavers, world.names, obeys_absences=bool(world.marked)
-            )
+            shell = Shell(self._rules, reachable, world.leavers, world.names)
             self._shells[reachable] = shell
         return shell
 

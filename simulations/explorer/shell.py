@@ -49,7 +49,6 @@ from weaveipam.core.protocol.messages.voting import (
     AddressUse,
     AdmissionRequest,
     AdmissionVote,
-    Candidacy,
     ConfigShare,
     Decided,
     Declined,
@@ -79,8 +78,6 @@ class Shell:
     """
     has_names: bool = False
     """Whether the addresses stand for names, which the electors must store before they are used."""
-    obeys_absences: bool = False
-    """Whether members promise to transfer nothing to a member that a decision has marked as absent."""
 
     # Spontaneous steps
 
@@ -331,8 +328,6 @@ class Shell:
             for address in sorted(member.in_use & vacated)
         ]
         reply = promise_reply(member.acceptor, {RING: member.ring}, prepare, digest, uses)
-        if self.obeys_absences:
-            reply = replace(reply, candidacy=Candidacy(obeys_absences=True))
         if prepare.names:
             reply = names.with_names(reply, member)
         owned = (Range(address, address + 1) for address in vacated if self._has_received(member, address))

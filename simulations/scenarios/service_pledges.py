@@ -6,7 +6,7 @@ The scenario plays the controller and the ledger. Other clients use a pool, whic
 not marked, no member that has pledged the pool may have an address of such a client, because the controller
 would assign that address to a Service if the member were down.
 
-Meanwhile the pool changes between `local` and `layer2`, which a member of the previous release must prevent.
+Meanwhile the pool changes between `local` and `layer2`.
 """
 
 from __future__ import annotations
@@ -16,11 +16,8 @@ from itertools import count
 from random import Random
 from typing import TYPE_CHECKING
 
-from simulations.simulator.faults.upgrades import install
-from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.world.views import pools_of
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.codec import WIRE
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Want
@@ -57,15 +54,6 @@ def play(stage: SimulatedStage) -> None:
         stage.start(*stage.names)
         stage.settle()
         _Round(stage).play()
-    for wire, mode in ((PREVIOUS, ""), (WIRE, "layer2")):
-        install(stage.fault_state, stage.world.machines[stage.names[-1]], wire)
-        stage.start(stage.names[-1])
-        stage.settle()
-        _configure(stage, stage.names[0], services="layer2")
-        stage.settle()
-        modes = {_pool_at(stage, name).services for name in stage.names}
-        stage.claim("a pool gets the mode layer2 exactly if all members support it", modes == {mode})
-    _configure(stage, stage.names[0])
 
 
 def _pool_at(stage: SimulatedStage, at: str) -> Pool:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Literal, TypeAlias
 
-from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION, Schema, Wire
+from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION, PacketCodec, Schema, Wire
 from weaveipam.core.protocol.messages import Header, Message
 
 Release: TypeAlias = Literal["older", "newer"]
@@ -49,19 +49,6 @@ RELEASES: dict[Release, Wire] = {
 }
 """The wire format of each simulated release."""
 
-_NOT_IN_VERSION_3 = """
-    Accept.lists_names Accept.offer Candidacy CandidacyQuery ClusterConfig.absent Command.absent
-    ConfigShare.history ConfigSummary GetReport.page Listing MemberReport.last_pool NamePage NamePageQuery
-    NameRecord.number NameRecord.origin NameReply.agrees NameReply.is_full NameReply.keeps_durable
-    NameReply.lost NameReply.page NameRequest.query Prepare.fetches Prepare.follows Promise.candidacy
-    Promise.ended Promise.fetches Promise.listed Promise.offer
-"""
-"""COMPAT(0.6.0, running): that release writes wire version 3 until it has heard from a peer."""
-PREVIOUS_SCHEMA = Schema(
-    WIRE_VERSION - 1,
-    since={**SCHEMA.since, **dict.fromkeys(_NOT_IN_VERSION_3.split(), 4)},
-    needed=SCHEMA.needed | {"Accept.offer", "Promise.offer"},
-)
-"""The messages of the actual previous release."""
-PREVIOUS = Strict(PREVIOUS_SCHEMA)
-"""The wire format of the actual previous release."""
+PREVIOUS = Strict(SCHEMA)
+"""COMPAT(0.7.0, running): the wire format of that release, which writes version 4 to an unknown peer."""
+PREVIOUS.previous = PacketCodec(SCHEMA, WIRE_VERSION - 1)

@@ -7,10 +7,11 @@ import json
 import shutil
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from datetime import datetime
 from functools import cache, partial
+from itertools import count, islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -21,7 +22,16 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, HttpError, Process
 from simulations.testbeds.hosts.relay import Relay
-from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, check_out
+from support.releases import (
+    LATE_0_1,
+    PREVIOUS,
+    RELEASE_0_2,
+    RELEASE_0_3,
+    RELEASE_0_4,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    check_out,
+)
 from weaveipam import AsyncClient, Client, IncompleteError
 from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.storage.store import STORE_NAME, Store
@@ -214,25 +224,41 @@ def test_a_daemon_joins_and_restarts_among_the_other_release(
     )
 
 
-def test_layer2_waits_for_the_upgrade_and_is_local_after_a_rollback(
-    make_hosts: MakeHosts, previous: Path
-) -> None:
-    """0.6.0 blocks the mode `layer2`, and reads it as `local` from its disk and from other members."""
-    a, b, c = hosts = make_hosts("ab")
-    run({a: None, b: previous})
-    pool = {"name": "lan", "ranges": ["192.0.2.0/28"], "services": "layer2"}
-    with pytest.raises(HttpError, match=r"on every member\. Upgrade b\."):
-        a.ask("POST", "/v1/pools", pool)
-    run({b: None})
-    a.ask("POST", "/v1/pools", pool)
-    b.wait(lambda: "lan" in b.pools(), "aware of the pool")
+def test_both_releases_can_create_layer2_pools(make_hosts: MakeHosts, previous: Path) -> None:
+    """0.7.0 accepts the mode `layer2` beside this release, whose wire version it checks first."""
+    hosts = make_hosts("ab")[:2]
+    run(dict(zip(hosts, (None, previous), strict=True)))
 
-    run({b: previous, c: previous})
-    create_pool(b, 1, hosts)
+    for number, host in enumerate(hosts):
+        host.ask(
+            "POST",
+            "/v1/pools",
+            {"name": host.name, "ranges": [f"192.0.2.{number + 1}"], "services": "layer2"},
+        )
 
-    modes = [host.ask("GET", "/v1/pools")[0]["definition"]["services"] for host in hosts]
-    assert modes == ["layer2", "local", "local"]
-    assert not any(host.events("wire-version") for host in hosts)
+    assert ["layer2"] * 2 == [pool["definition"]["services"] for pool in hosts[1].ask("GET", "/v1/pools")[:2]]
+
+
+@pytest.mark.parametrize("order", ["abc", pytest.param("cba", marks=pytest.mark.nightly)])
+def test_a_rollout_that_skips_a_release(make_hosts: MakeHosts, sources_of: SourcesOf, order: str) -> None:
+    """Each daemon becomes ready beside 0.6.0, and both sides use up their addresses without a duplicate."""
+    hosts = {host.name: host for host in make_hosts("abc")}
+    run(dict.fromkeys(hosts.values(), sources_of(RELEASE_0_6)))
+    had = {f"vm-{name}": host.allocate(f"vm-{name}", durable=True) for name, host in hosts.items()}
+    keys = (f"pod-{number}" for number in count())
+
+    for name, amount in zip(order, (20, 256, 256), strict=True):
+        run({hosts[name]: None})
+        for host in hosts.values():
+            with suppress(HttpError):  # this side has no free address left
+                for key in islice(keys, amount):
+                    had[key] = host.allocate(key)
+
+    first = hosts[order[0]]
+    assert "needs 0.7.0 in between" in first.events("wire-version")[0]["detail"]
+    create_pool(first, 1, hosts.values())
+    assert had == {key: address for host in hosts.values() for key, address in host.held().items()}
+    assert len(had) == len({*had.values()}) > 250
 
 
 def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
@@ -370,7 +396,9 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
     assert address == b.use("db") == c.use("db")
 
 
-@pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, PREVIOUS])
+@pytest.mark.parametrize(
+    "commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, PREVIOUS]
+)
 def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: SourcesOf, commit: str) -> None:
     """
     Daemons upgraded together keep identities, allocations and names.
@@ -400,9 +428,9 @@ def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: So
 @pytest.mark.parametrize(
     ("commit", "advice"),
     [
-        (LATE_0_1, "a runs 0.1.0, and needs 0.2.0 in between"),
-        (RELEASE_0_2, "a runs 0.2.0, and needs 0.3.0 in between"),
-        (RELEASE_0_3, "a runs 0.3.0, and needs 0.4.0 in between"),
+        (LATE_0_1, "a runs 0.1.0, and needs 0.7.0 in between"),
+        (RELEASE_0_2, "a runs 0.2.0, and needs 0.7.0 in between"),
+        (RELEASE_0_3, "a runs one of 0.3.0 to 0.6.0, and needs 0.7.0 in between"),
     ],
 )
 def test_a_skipped_release_is_named(

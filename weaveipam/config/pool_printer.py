@@ -61,20 +61,12 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
     return table | gateway
 
 
-def with_stored_mode(table: dict[str, Any]) -> dict[str, Any]:
-    """
-    Returns a pool's table with the mode `layer2` as 0.6.0 shows it: `local`, and `LAYER2_LABEL`.
-
-    COMPAT(0.6.0, running): that release's controller fails on a pool with an unknown mode, and a rollback
-    usually replaces the controller before the daemon on its node.
-    """
-    if table.get("services") != "layer2":
-        return table
-    return {**table, "services": "local", "labels": {**table.get("labels", {}), LAYER2_LABEL: "true"}}
-
-
 def with_real_mode(table: dict[str, Any]) -> dict[str, Any]:
-    """Reverses `with_stored_mode`."""
+    """
+    Returns a pool's table with the mode `layer2` in place of `local` and `LAYER2_LABEL`.
+
+    COMPAT(0.7.0, running): that release's feed of pool changes has the latter form.
+    """
     labels = dict(table.get("labels", {}))
     marker = labels.pop(LAYER2_LABEL, None)
     if marker is None:

@@ -55,7 +55,7 @@ class SteadyState:
     ) -> None:
         self.rumours = tuple(Rumour(peer, endpoint, MemberState.ALIVE, 0) for peer, endpoint in members)
         """For each member, the gossip entry that declares it alive."""
-        self.known = [KnownPeer(peer, endpoint, codec.WIRE_VERSION) for peer, endpoint in members]
+        self.known = [KnownPeer(peer, endpoint) for peer, endpoint in members]
         """For each member, the record through which another daemon can find it."""
         self._roster = [RosterEntry(peer) for peer, _ in members]
         self._electors = next_electors(frozenset(), frozenset(peer for peer, _ in members), {})

@@ -21,7 +21,6 @@ from weaveipam.controller.pools.config_sync import FILE, NAME
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.services.service import POOL_TYPE
 from weaveipam.kube.client import CONFIG_MAPS, Kind, Object
-from weaveipam.kube.discovery import APPLIED_POOLS
 from weaveipam.kube.service_status import SERVICES, announced_by
 from weaveipam.kube.watch import follow
 
@@ -93,45 +92,19 @@ def install(lan: Lan, names: str, sources: Path | None) -> None:
 
 @pytest.mark.root
 @pytest.mark.nightly
-@pytest.mark.parametrize("final_mode", ["local", "layer2"])
-async def test_an_upgrade_a_rollback_and_another_upgrade(
-    own_api_server: ApiServer, tmp_path: Path, final_mode: str
-) -> None:
-    """The mode waits for the last daemon, is `local` after a rollback, and returns only if configured."""
+async def test_an_upgrade_and_a_rollback(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """Either release's controller reads the mode from the other release's daemon."""
     previous, kubeconfig = check_out(PREVIOUS, tmp_path / "previous"), own_api_server.kubeconfig
     async with pledging(kubeconfig, "ab", tmp_path, "rollback", previous) as lan:
         cluster, first = lan.cluster, lan.daemons[0]
         await cluster.stop()
         await apply(cluster.client, CURRENT / "deploy" / "services" / "node-rights.yaml")
-        await configure(cluster, "local")
+        await configure(cluster, "layer2")
         await cluster.service("web")
-        with controller_of(previous, first, kubeconfig):
-            await until_mode(cluster, "local")
-            await until(cluster, CONFIG_MAPS, APPLIED_POOLS, lambda item: "applied" in item.get("data", ()))
-            await configure(cluster, "layer2")
-            await until(cluster, CONFIG_MAPS, APPLIED_POOLS, lambda item: item["data"]["problems"])
-        with controller_of(CURRENT, first, kubeconfig):
-            install(lan, "a", None)
-            await until(cluster, POOLS, POOL, lambda item: "Upgrade b." in str(item["status"]))
-            install(lan, "b", None)
-            await until_mode(cluster, "layer2")
-
-        await configure(cluster, "local")
-        install(lan, "b", previous)
-        older = lan.daemons[1]
-        older.wait(lambda: "'mode': 'local'" in str(older.ask("GET", "/v1/announcements")), "using local")
-        with controller_of(previous, first, kubeconfig):  # its daemon has not been rolled back yet
-            await until_mode(cluster, "local")
-            install(lan, "a", previous)
-            await cluster.service("new")
-            await until(cluster, SERVICES, "new", lambda item: modes_of(item) == ["local"])
-
-        await configure(cluster, final_mode)
-        with controller_of(CURRENT, first, kubeconfig):
-            await until(cluster, POOLS, POOL, lambda item: not item["spec"].get("labels"))
-            install(lan, "ab", None)
-            first.wait(
-                lambda: first.ask("GET", "/v1/pools")[0]["definition"]["services"] == final_mode, "set"
-            )
-            await until_mode(cluster, final_mode)
+        for name, controller, daemons in (("up", CURRENT, previous), ("down", previous, None)):
+            install(lan, "ab", daemons)
+            with controller_of(controller, first, kubeconfig):
+                await until_mode(cluster, "layer2")
+                await cluster.service(name)
+                await until(cluster, SERVICES, name, lambda item: modes_of(item) == ["layer2"])
         cluster.start()

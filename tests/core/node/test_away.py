@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 import pytest
 
 from ring.address import Family, Range, format_range
 from support.cluster import Cluster, messages, pool
+from support.mutation import Mutation
+from weaveipam.core.decisions.absences import AbsenceWatch
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
 from weaveipam.core.protocol.messages.voting import (
     Accept,
@@ -66,10 +68,10 @@ SHRUNK = pool("p", "10.0.0.128/25")
 """A smaller pool p. Among three daemons, it takes addresses from a and b."""
 
 
-def formed(names: str, *pools: Pool, more: str = "", seed: int = 1, outdated: str = "") -> Cluster:
+def formed(names: str, *pools: Pool, more: str = "", seed: int = 1) -> Cluster:
     """A cluster that has settled. The daemons in `more` have joined later, and own nothing at first."""
     it = Cluster(seed)
-    it.preset, it.outdated = "lan", set(outdated)
+    it.preset = "lan"
     it.form(names, *(pools or (P,)))
     it.run(5)
     for name in more:
@@ -557,13 +559,21 @@ def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
     assert addresses(pool("p", "10.0.0.0/26")) == sorted((*used, *exhaust(it, "abc")))
 
 
+@pytest.fixture
+def without_marks() -> Iterator[None]:
+    """Prolongs the time before a member is marked as absent, during which removals wait for it."""
+    with Mutation(AbsenceWatch.count, "checks >= required_checks", "False").applied():
+        yield
+
+
+@pytest.mark.usefixtures("without_marks")
 def test_each_member_knows_a_closed_identity() -> None:
     """
     A repeated removal can name a closed identity at any daemon.
 
     This holds even if the identity owns nothing, and the two have never met.
     """
-    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", outdated="d")  # so nobody is marked as absent
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f")
     identity = it.status("f").peer
     switch_off(it, "ef")
     remove(it, "a", "f")
@@ -575,9 +585,10 @@ def test_each_member_knows_a_closed_identity() -> None:
     assert isinstance(it.answer("g", RemovePeers((str(identity),))), DecisionProgress)
 
 
+@pytest.mark.usefixtures("without_marks")
 def test_a_daemon_knows_the_identities_that_its_removal_waits_for() -> None:
     """A daemon knows the identities that its removal waits for, even from the electors' rosters alone."""
-    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", outdated="d")  # so nobody is marked as absent
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f")
     identity = str(it.status("f").peer)
     it.lose_disk("f")
     restart(it, "f", NOTICED_S)

@@ -172,38 +172,6 @@ def test_a_name_that_two_removals_keep_is_listed_once() -> None:
     assert [kept.addresses for kept in config(it).kept] == [had.addresses]
 
 
-def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -> None:
-    """
-    All absence marks end before a daemon of an earlier release is admitted.
-
-    That daemon would transfer addresses to a marked member, so removals wait for all members again.
-    """
-    it = parked()
-    it.outdated.add("old")
-    join(it, "old")
-    it.run(MARKED_S)
-    it.allocate("old", "pod")
-    join(it, "x")
-    remove(it, "x")
-
-    assert config(it).absent is None
-    assert [peer.name for peer in config(it).closed] == ["x"]
-
-
-def test_no_member_is_marked_while_an_earlier_release_runs() -> None:
-    """No member is marked while an earlier release runs, as it would pass on the configuration unmarked."""
-    it = Cluster()
-    it.outdated.add("c")
-    it.form("abcp", pool("pods", "10.0.0.0/16"))
-    it.run(5)
-    it.crash("p")
-    it.run(MARKED_S)
-    number = config(it).number
-    it.run(MARKED_S)
-
-    assert (config(it).absent, config(it).number) == (None, number)
-
-
 def test_a_new_node_takes_a_small_share_of_a_large_pool() -> None:
     """A new node takes only a small share of a large pool, which is unreachable if the node vanishes."""
     it = Cluster()

@@ -7,9 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from simulations.simulator.releases import PREVIOUS_SCHEMA
+from simulations.simulator.releases import PREVIOUS
 from support.cluster import Cluster, MakeCluster, MakePool
-from weaveipam.core.gossip.versions import REPORT_INTERVAL_S
 from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
 from weaveipam.core.protocol.effects import HangUp, Report
 from weaveipam.core.protocol.messages import Header
@@ -17,8 +16,8 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
 WIRES = {version: Wire(Schema(version, since=SINCE)) for version in (1, 2, 3)}
-PRODUCT = {version: Wire(replace(PREVIOUS_SCHEMA, version=version)) for version in (3, 4, WIRE_VERSION)}
-"""The wire formats of 0.2.0, of 0.6.0 and of this release."""
+PRODUCT = {version: Wire(Schema(version)) for version in (4, WIRE_VERSION)}
+"""The wire formats of 0.6.0 and of this release."""
 
 
 def start(cluster: Cluster, name: str, version: int, wires: Mapping[int, Wire] = WIRES) -> None:
@@ -78,50 +77,28 @@ def advice(cluster: Cluster, name: str) -> set[str]:
 
 
 @pytest.mark.slow
-def test_a_daemon_of_0_2_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A 0.2.0 daemon and a current one reject each other's packets, although this release reads version 3."""
-    made = three(cluster, make_pool, 3, PRODUCT)
+def test_a_daemon_of_0_6_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A 0.6.0 daemon and a current one reject each other's packets, although this release reads version 4."""
+    made = three(cluster, make_pool, 4, PRODUCT)
     made.crash("a")
     start(made, "a", WIRE_VERSION, PRODUCT)
     made.run(30)
 
-    assert advice(made, "a") == {f"{name} runs 0.2.0, and needs 0.3.0 in between" for name in "bc"}
+    assert advice(made, "a") == {
+        f"{name} runs one of 0.3.0 to 0.6.0, and needs 0.7.0 in between" for name in "bc"
+    }
     assert made.states("b")["a"] is MemberState.DEAD
     assert made.status("a").members_alive == 1
 
 
-@pytest.mark.slow
-def test_a_daemon_of_0_3_is_reported_until_its_upgrade(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """
-    A 0.3.0 daemon is reported until it is upgraded.
-
-    Current daemons are never reported, although their first packets have the wire version of 0.3.0.
-    """
-    made = three(cluster, make_pool, WIRE_VERSION, PRODUCT)
-    assert WIRE_VERSION - 1 in {send.packet[0] for _, send in made.sent}
-    assert "wire-version" not in made.events()
-    made.outdated = {"c"}
-    for name in "cba":
-        made.start(name)
-    made.run(5)
-    assert advice(made, "a") == advice(made, "b") == {"c runs 0.3.0, and needs 0.4.0 in between"}
-
-    made.outdated = set()
-    made.start("c")
-    made.run(1)
-    made.reports.clear()
-    made.run(REPORT_INTERVAL_S + 5)
-    assert "wire-version" not in made.events()
-
-
-def test_the_first_packets_of_0_6_are_read(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A restarted 0.6.0 daemon writes wire version 3, and none of those packets is rejected."""
+def test_the_first_packets_of_0_7_are_read(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """A restarted 0.7.0 daemon writes wire version 4, and none of those packets is rejected."""
     made = three(cluster, make_pool, WIRE_VERSION, PRODUCT)
     made.crash("b")
-    start(made, "b", 4, PRODUCT)
+    start(made, "b", WIRE_VERSION, {WIRE_VERSION: PREVIOUS})
     made.run(3)
 
-    assert 3 in {send.packet[0] for _, send in made.sent}
+    assert 4 in {send.packet[0] for _, send in made.sent}
     assert not {"version-shown", "wire-version"} & (made.events("a") | made.events("c"))
     assert made.status("b").members_alive == 3
 
@@ -174,7 +151,7 @@ def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> Non
         wire = Wire(Schema(version))
         header = Header(bytes(8), before.peer._replace(name="x"), Endpoint("x", 1), version)
         effects = node.receive(wire.current.encode_packet(header, ()), header.endpoint, made.now)
-        is_answered = version <= WIRE_VERSION - 2 or version == WIRE_VERSION + 1
+        is_answered = version < WIRE_VERSION or version == WIRE_VERSION + 1
         assert is_answered or all(isinstance(effect, Report | HangUp) for effect in effects)
 
     assert made.status("a") == before

@@ -106,16 +106,3 @@ def test_a_single_daemon_stores_no_replicas() -> None:
     made.run(1)
 
     assert made.running("a")._local.names.size == 0
-
-
-@pytest.mark.slow
-def test_an_elector_of_0_3_does_not_count_as_a_replica(three: Cluster) -> None:
-    """An elector of 0.3.0 does not count as a replica, because it deletes the record at the next decision."""
-    three.outdated = {"a", "b"}
-    for name in "ab":
-        three.start(name)
-    three.run(5)
-    allocate(three, "c", 1)
-    three.run(OVERDUE_S + 1)
-
-    assert "vm0" in unreplicated(three, "c")

@@ -283,26 +283,6 @@ def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(
 
 
 @pytest.mark.slow
-def test_a_restored_disk_waits_for_electors_that_list_their_records(three: Cluster) -> None:
-    """A restored disk is not trusted while the electors ignore the query, as unsupported releases do."""
-    had = give(three, "c", "vm")
-    three.run(2)
-    three.outdated = {"a", "b"}
-    for name in "ab":
-        three.start(name)
-    three.run(10)
-    restore(three, "c", three.hosts["c"].disk)
-    three.run(10)
-    assert three.answer("c", Allocate("vm", durable=True), 60).reason is Reason.NOT_READY
-
-    three.outdated = set()
-    for name in "ab":
-        three.start(name)
-    three.run(10)
-    assert give(three, "c", "vm") == had
-
-
-@pytest.mark.slow
 def test_the_standby_learns_the_releases_that_it_has_missed(two: Cluster) -> None:
     """The standby learns missed releases within seconds, even if they fill more than a page."""
     keys = [f"vm{number}" for number in range(200)]

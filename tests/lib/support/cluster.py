@@ -58,14 +58,6 @@ LATE_S = 2.0
 """The longest delay of a packet that other packets overtake."""
 WAKES_MAX = 500
 """The most timers of a daemon at one moment. With more, a timer is always due."""
-_AFTER_0_3 = (
-    "Candidacy.may_stay Candidacy.obeys_absences AdmissionRequest.knows_absences ClusterConfig.absent "
-    "Command.absent NameRequest.query NameReply.keeps_durable NameReply.page NameReply.agrees"
-)
-OUTDATED = codec.Wire(
-    codec.Schema(since={**codec.SCHEMA.since, **dict.fromkeys(_AFTER_0_3.split(), codec.WIRE_VERSION + 1)})
-)
-"""The messages of 0.3.0, which is unsupported but has a wire version that this release reads."""
 
 MakeCluster: TypeAlias = "Callable[..., Cluster]"
 MakePool: TypeAlias = "Callable[..., Pool]"
@@ -108,8 +100,6 @@ class Cluster:
         """The keys with which daemons start."""
         self.preset = "test"
         """The timing preset of daemons that are added."""
-        self.outdated: set[str] = set()
-        """The names of daemons that start with the messages of `OUTDATED`."""
         self.late = 0.0
         """The probability that a packet is late."""
         self.hosts: dict[str, Host] = {}
@@ -169,8 +159,6 @@ class Cluster:
         host.peer = next((record.peer for record in records if isinstance(record, Identity)), host.peer)
         self._starts += 1
         settings = replace(host.settings, session=self._starts.to_bytes(8, "little"))
-        if name in self.outdated:
-            settings = replace(settings, wire=OUTDATED)
         host.node = restore(host.peer, settings, Random(self.rng.random()), records, self.now)
 
     def crash(self, name: str) -> None:

@@ -21,8 +21,10 @@ RELEASE_0_4 = "b0373b4b"
 """The commit of 0.4.0."""
 RELEASE_0_5 = "01970ac9"
 """The commit of 0.5.0."""
-PREVIOUS = "3fd71f4c"
-"""The commit of the previous release, 0.6.0."""
+RELEASE_0_6 = "3fd71f4c"
+"""The commit of 0.6.0."""
+PREVIOUS = "b724d73a"
+"""The commit of the previous release, 0.7.0."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

@@ -76,12 +76,6 @@ class DecisionRequest:
     """Electors that have been unreachable for a while. They are replaced unless they promise."""
     marks: frozenset[Peer] = frozenset()
     """Members to mark as absent, unless they promise."""
-    ends_absences: bool = False
-    """
-    Whether to stop marking members as absent, because a daemon that may run 0.3.0 requests admission.
-
-    COMPAT(0.5.0, running): that release omits `knows_absences` after a split, so it cannot be rejected.
-    """
     name_space: tuple[RingRanges, ...] = ()
     """All name addresses: the hidden addresses that represent sticky names and cluster-wide keys."""
     may_have_records: bool = False
@@ -165,12 +159,6 @@ class Proposal:
     """For each member, the addresses in `spans` that it has allocated but does not own."""
     candidacies: dict[Peer, Candidacy] = field(default_factory=dict)
     """Each member's candidacy from its promise, or else the last candidacy that the proposer has received."""
-    ignores_absences: bool = False
-    """
-    Whether a member that has promised runs 0.3.0, and so would drop the absence marks.
-
-    COMPAT(0.3.0, running): that release is unsupported, but it must not cause a duplicate IP.
-    """
     asks_names: bool = False
     """Whether the members are asked for the names in use."""
     listed: tuple[NameList, ...] = ()
@@ -296,7 +284,6 @@ class Proposal:
         names = NameList(promise.names, promise.ended, promise.listed)
         candidacy = promise.candidacy
         has_changed = candidacy is not None and candidacy != self.candidacies.get(member)
-        obeys_absences = member == self.state.me or (candidacy is not None and candidacy.obeys_absences)
         heard = {pair for pair in self.heard if pair[0] != member}
         return replace(
             self,
@@ -314,7 +301,6 @@ class Proposal:
             candidacies=self.candidacies | {member: candidacy}
             if candidacy and has_changed
             else self.candidacies,
-            ignores_absences=self.ignores_absences or not obeys_absences,
         )
 
     @property
@@ -534,14 +520,9 @@ class Proposal:
             rules,
         )
 
-    def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
-        """Returns the absence marks after this decision, or None if a member's release lacks such marks."""
+    def _next_absences(self, rules: Rules) -> tuple[Absence, ...]:
+        """Returns the absence marks after this decision."""
         config, silent = self.state.config, self.participants - self.promised
-        if self.ignores_absences or self.request.ends_absences:
-            return None
-        candidacies = (self.candidacies[member] for member in silent.intersection(self.candidacies))
-        if config.absent is None and not all(candidacy.obeys_absences for candidacy in candidacies):
-            return None
         return next_absences(config, self.number + self._skips(rules), silent, self.request.marks)
 
     def _members_to_reclaim(

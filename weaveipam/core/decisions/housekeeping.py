@@ -196,37 +196,23 @@ class Housekeeping:
             # ballot lets a member allocate the withheld addresses again.
             return DecisionRequest()
         is_due = should_finish or bool(left) or self._wants_other_electors(now, first=first)
-        if has_majority and (is_due or (first and self._can_mark_or_reclaim(now))):
+        if has_majority and (is_due or (first and self._can_mark_or_reclaim())):
             return DecisionRequest(removes=left)
         # The remaining cases need the promise of every member that has not left.
         has_leftovers = bool(state.config.closed) or self._acceptor.has_removed_owners
         is_due = is_due or (first and (has_leftovers or not state.config.by_majority))
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
 
-    def _can_mark_or_reclaim(self, now: float) -> bool:
+    def _can_mark_or_reclaim(self) -> bool:
         """Returns whether a decision would mark a member, or reclaim addresses without the marked members."""
         config = self._acceptor.state.config
-        return bool(self.members_to_mark(now)) or (bool(config.closed) and self._attendance.can_reclaim())
+        return bool(self.members_to_mark()) or (bool(config.closed) and self._attendance.can_reclaim())
 
-    def members_to_mark(self, now: float) -> frozenset[Peer]:
-        """
-        Returns the members that the next decision should mark as absent.
-
-        The result is empty while any member may be running 0.3.0, which does not support these marks.
-        """
-        state = self._acceptor.state
-        overdue = self.absences.overdue.difference(state.config.absent_since)
-        overdue = frozenset(member for member in overdue if not self._attendance.is_present(member))
-        if not overdue or state.config.absent is not None:
-            return overdue - state.config.former_peers
-        candidacies, members = self._candidacies.known(now), state.roster | state.electors | overdue
-        # An unreachable member whose release is unknown is assumed to support marks, because it could
-        # otherwise never be marked.
-        has_unknown_release = any(map(self._attendance.is_present, members.difference(candidacies)))
-        has_old_release = any(
-            not candidacies[member].obeys_absences for member in members.intersection(candidacies)
-        )
-        return frozenset() if has_unknown_release or has_old_release else overdue
+    def members_to_mark(self) -> frozenset[Peer]:
+        """Returns the members that the next decision should mark as absent."""
+        config = self._acceptor.state.config
+        overdue = self.absences.overdue.difference(config.absent_since, config.former_peers)
+        return frozenset(member for member in overdue if not self._attendance.is_present(member))
 
     def reset_unfinished_count(self) -> None:
         """Resets the count of checks that found an unfinished ballot. Call it when its proposer is active."""

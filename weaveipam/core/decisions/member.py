@@ -363,7 +363,7 @@ class DecisionMember:
         if excluded or self._me not in state.electors or request.number > state.config.number:
             return []
         if state.config.absent is not None and not request.knows_absences:
-            return self.proposer.end_absences(now)
+            return []  # COMPAT(0.3.0, stored): its configuration lacks the marks until the next decision
         if request.earlier is not None and request.earlier.name == header.sender.name:
             self.proposer.housekeeping.replaced[header.sender.name] = request.earlier
         busy = state.promised is not None and now < self._promised_at + 2 * self._settings.inquiry_s

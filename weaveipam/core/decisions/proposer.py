@@ -207,13 +207,6 @@ class Proposer:
         self.request, self._is_housekeeping = DecisionRequest(retired=retired), False
         return self._start_ballot(now)
 
-    def end_absences(self, now: float) -> list[Step]:
-        """Proposes to stop marking members as absent, so that a 0.3.0 daemon can be admitted."""
-        if self.busy:
-            return []  # the daemon will repeat its admission request
-        self.request, self._is_housekeeping = DecisionRequest(ends_absences=True), True
-        return self._start_ballot(now)
-
     def take_names(self, owners: frozenset[Peer], wanted_names: tuple[Place, ...], now: float) -> list[Step]:
         """Proposes to take the unused name addresses of `owners`, unless a ballot is making progress."""
         if self.proposal is not None and (self.proposal.command is not None or self._grace_until < math.inf):
@@ -301,7 +294,7 @@ class Proposer:
         request = replace(
             request,
             overdue_electors=self.housekeeping.overdue_electors,
-            marks=self.housekeeping.members_to_mark(now),
+            marks=self.housekeeping.members_to_mark(),
             retired=request.retired | self._candidacies.reported_leaving(now),
             name_space=self._acceptor.pools.name_space(),
             lists_names=self._acceptor.needs_name_list,
@@ -449,7 +442,7 @@ class Proposer:
         if not state.config.closed or state.withholds:
             return False
         request = proposal.request
-        changes_marks = request.marks or request.ends_absences or state.me in state.config.absent_since
+        changes_marks = request.marks or state.me in state.config.absent_since
         is_needed = (
             request.changes_pools
             or request.overdue_electors

@@ -208,7 +208,7 @@ class Formation:
         """Responds to the inquiry of a daemon that belongs to no cluster."""
         # A cluster member stores only the identities of other members, because space is limited and the
         # inquiring daemon may never join.
-        stored = self.known.store(asker.sender, asker.endpoint, asker.max_version) if genesis is None else []
+        stored = self.known.store(asker.sender, asker.endpoint) if genesis is None else []
         if genesis is None and asker.sender not in self.known:
             # Responding before the identity is on disk could allow a second cluster to form.
             return [*stored]
@@ -255,7 +255,7 @@ class Formation:
         self, header: Header, reply: InquiryReply, now: float
     ) -> list[Persist | Report | SendMessage]:
         """Records the reply of a daemon that belongs to no cluster either, and votes if possible."""
-        stored = self.known.store(header.sender, header.endpoint, header.max_version)
+        stored = self.known.store(header.sender, header.endpoint)
         if self._options.init.consensus and reply.earlier is not None:
             # Persist this daemon's earlier identity, because the daemon that knows it may be gone after the
             # next restart.

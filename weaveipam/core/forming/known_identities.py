@@ -21,12 +21,11 @@ IDENTITIES_MAX = 20_000
 
 
 class KnownIdentities:
-    """The known identities, each with its most recent endpoint and wire version."""
+    """The known identities, each with its most recent endpoint."""
 
     def __init__(self, me: Peer) -> None:
         self._me = me
         self._endpoints: dict[Peer, Endpoint] = {}
-        self._versions: dict[Peer, int] = {}
         self._by_name: dict[str, list[Peer]] = {}
         """The identities of each daemon name, sorted. Most daemons have only one."""
 
@@ -43,21 +42,17 @@ class KnownIdentities:
     def endpoint_of(self, peer: Peer) -> Endpoint | None:
         return self._endpoints.get(peer)
 
-    def version_of(self, peer: Peer) -> int:
-        """Returns the `max_version` in the last packet from an identity, or 0 if it is unknown."""
-        return self._versions.get(peer, 0)
-
     def endpoints_of(self, name: str) -> set[Endpoint]:
         """Returns the endpoints of all identities that have this daemon name."""
         return {self._endpoints[peer] for peer in self._by_name.get(name, ())}
 
     def restore(self, record: KnownPeer) -> None:
         """Adds an identity that was read from disk."""
-        self._add(record.peer, record.endpoint, record.max_version)
+        self._add(record.peer, record.endpoint)
 
-    def store(self, peer: Peer, endpoint: Endpoint, version: int = 0) -> list[Persist | Report]:
+    def store(self, peer: Peer, endpoint: Endpoint) -> list[Persist | Report]:
         """Adds an identity, and returns the write that persists it, or nothing if it is unchanged."""
-        if peer == self._me or (self._endpoints.get(peer) == endpoint and self._versions[peer] == version):
+        if peer == self._me or self._endpoints.get(peer) == endpoint:
             return []
         # `latest_other` needs only the last two identities of each daemon.
         outdated = [other for other in self.others(peer)[:-1] if other < peer]
@@ -65,11 +60,11 @@ class KnownIdentities:
             # Log at debug level, because this happens for every packet and is harmless once a cluster exists.
             return [Report.debug("lives-full", peer=str(peer))]
         for other in outdated:
-            del self._endpoints[other], self._versions[other]
+            del self._endpoints[other]
             self._by_name[other.name].remove(other)
-        self._add(peer, endpoint, version)
+        self._add(peer, endpoint)
         deleted = tuple(KnownPeer(other, endpoint).record_key for other in outdated)
-        return [Persist((KnownPeer(peer, endpoint, version),), deleted, Durability.HOST)]
+        return [Persist((KnownPeer(peer, endpoint),), deleted, Durability.HOST)]
 
     def others(self, peer: Peer) -> list[Peer]:
         """Returns the other known identities that have the same name as `peer`, sorted."""
@@ -82,7 +77,7 @@ class KnownIdentities:
             others.append(self._me)
         return max(others, default=None)
 
-    def _add(self, peer: Peer, endpoint: Endpoint, version: int) -> None:
+    def _add(self, peer: Peer, endpoint: Endpoint) -> None:
         if peer not in self:
             insort(self._by_name.setdefault(peer.name, []), peer)
-        self._endpoints[peer], self._versions[peer] = endpoint, version
+        self._endpoints[peer] = endpoint

@@ -14,8 +14,7 @@ from collections.abc import Callable
 
 from weaveipam.core.protocol.codec import PacketCodec, Wire
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.messages import Header, Message
-from weaveipam.core.protocol.messages.voting import Candidacy, Promise
+from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.values import Endpoint
 
 KNOWN_MAX = 1 << 14
@@ -28,8 +27,8 @@ REPORT_INTERVAL_S = 60.0
 """The interval in which each name is reported at most once, in seconds."""
 REPORTS_MAX = 16
 """The most names that are reported per interval."""
-VERSION_OF_0_2 = 3
-"""The highest wire version of 0.2.0. All lower versions belong to 0.1.0."""
+_OLD_RELEASES = {1: "0.1.0", 2: "0.1.0", 3: "0.2.0", 4: "one of 0.3.0 to 0.6.0"}
+"""The releases that cannot share a cluster with this one, by their highest wire version."""
 
 
 class Versions:
@@ -75,26 +74,13 @@ class Versions:
         if not is_incompatible:
             return True, [Report.debug("version-shown", **fields)]
         detail = "upgrade all daemons to each release in between first"
-        if header.max_version < min(highest, VERSION_OF_0_2):
-            detail = _upgrade_advice(header, "0.1.0", "0.2.0")
-        elif header.max_version == VERSION_OF_0_2:
-            detail = _upgrade_advice(header, "0.2.0", "0.3.0")
+        if header.max_version < lowest and header.max_version in _OLD_RELEASES:
+            detail = (
+                f"{header.sender.name} runs {_OLD_RELEASES[header.max_version]}, and needs 0.7.0 in between: "
+                "upgrade one release at a time. If you continue instead, the cluster is partitioned until "
+                "all daemons are upgraded"
+            )
         return header.max_version < lowest, [Report.error("wire-version", **fields, detail=detail)]
-
-    def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
-        """
-        Returns an error report if a message proves that its sender runs 0.3.0.
-
-        That release has the same wire version as 0.6.0, and only its `Candidacy` distinguishes it from
-        0.4.0. Its packets are still processed, because a decision needs its promise in order to clear the
-        marks of absent members.
-        """
-        candidacy = message.candidacy if isinstance(message, Promise) else message
-        is_outdated = isinstance(candidacy, Candidacy) and not candidacy.obeys_absences
-        if not is_outdated or not self._may_report(header.sender.name, now):
-            return []
-        detail = _upgrade_advice(header, "0.3.0", "0.4.0")
-        return [Report.error("wire-version", **self._fields(header), detail=detail)]
 
     def _fields(self, header: Header) -> dict[str, str | int]:
         return {
@@ -103,14 +89,6 @@ class Versions:
             "theirs": header.max_version,
             "ours": self._wire.current.version,
         }
-
-
-def _upgrade_advice(header: Header, release: str, next_release: str) -> str:
-    """Returns the upgrade advice for a peer whose release is too old to share a cluster with this one."""
-    return (
-        f"{header.sender.name} runs {release}, and needs {next_release} in between: install {next_release} "
-        "on all nodes first and upgrade one release at a time, or stop all daemons and upgrade them together"
-    )
 
 
 def _rate_limiter(interval_s: float, names_max: int) -> Callable[[str, float], bool]:

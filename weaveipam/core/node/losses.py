@@ -56,16 +56,13 @@ class LossDetector:
         """
         Returns a query for the sender's `Candidacy`, if needed, to send with the ack to its ping.
 
-        A `Candidacy` reveals which weaveipam release a member runs, and therefore whether it replicates its
-        records. Members announce it once, and only to electors. So an elector may have missed it, a former
-        elector may have missed an upgrade, and a standby never receives it from the only elector.
+        A `Candidacy` shows that a member has been in contact, and so could replicate its records. Members
+        announce it once, and only to electors. So an elector may have missed it, and a standby never receives
+        it from the only elector.
         """
         electors = self._decisions.acceptor.state.config.electors
-        candidacy = self._decisions.candidacies.known(now).get(header.sender)
         must_know = self._local.me in electors or electors == (header.sender,)
-        is_missing = must_know and candidacy is None
-        is_outdated = candidacy is not None and not candidacy.obeys_absences
-        if is_missing or is_outdated:
+        if must_know and header.sender not in self._decisions.candidacies.known(now):
             return [SendMessage(header.endpoint, CandidacyQuery())]
         return []
 

@@ -51,7 +51,6 @@ from weaveipam.core.node.queries import Queries
 from weaveipam.core.node.remote_requests import RemoteRequests
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
-from weaveipam.core.node.upgrade_gate import UpgradeGate
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import (
     Effect,
@@ -193,7 +192,6 @@ class Node:
             members, self._local, manager.names, manager.name_releases, rng, self._serve_member
         )
         self._name_pools = NamePools(self._local, manager.waiting, decisions.proposer)
-        self._upgrade_gate = UpgradeGate(decisions, members, formation.known, packets)
         self._catch_up = CatchUp(decisions.acceptor, self._local, members, process, self._attempt)
         self._waiting_reasons = WaitingReasons(readiness, self._queries.not_ready)
         self._identity = IdentityChange(
@@ -251,7 +249,7 @@ class Node:
             return self._finish(self._joiner.receive_from_outside(header, source, messages, now), now)
         steps: list[Step] = []
         if self._gossip.duplicates.holder(header) is None:
-            steps += self._formation.known.store(header.sender, header.endpoint, header.max_version)
+            steps += self._formation.known.store(header.sender, header.endpoint)
         steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
         if self._gossip.members.get(header.sender.name) is not None:  # None if the membership table is full
             self._security.heard(header.sender.name, key)
@@ -325,7 +323,6 @@ class Node:
         self._remote.cancel(request_id)
         self._deferred.cancel(request_id)
         self._catch_up.cancel(request_id)
-        self._upgrade_gate.cancel(request_id)
         return self._finish(steps, now)
 
     def wake(self, now: float) -> tuple[Effect, ...]:
@@ -401,10 +398,7 @@ class Node:
             return ()  # sent before its sender had joined
         if isinstance(message, Prepare):
             self._manager.rollback.stop_waiting_for(message.fenced)
-        return [
-            *self._packets.check_release(header, message, now),
-            *self._splits.receive(header, message, now),
-        ]
+        return self._splits.receive(header, message, now)
 
     def _receive_probe(self, header: Header, probe: ProbeMessage, now: float) -> list[Step]:
         steps = self._anti_entropy.follow(self._gossip.receive(header, probe, self._digest(), now))
@@ -448,7 +442,7 @@ class Node:
             return [Reply(request_id, self._queries.respond(request, now))]
         if not self._local.readiness.voting:
             return [Reply(request_id, self._queries.not_ready(now))]
-        return self._with_consequences(self._upgrade_gate.change(request_id, request, now), now)
+        return self._with_consequences(self._decisions.proposer.change(request_id, request, now), now)
 
     # Requests from operators
 
@@ -499,7 +493,6 @@ class Node:
             Timer(lambda: self._gossip.wake_at, self._wake_gossip),
             self._splits.repair,
             self._name_pools,
-            self._upgrade_gate,
             self._decisions,
             self._manager,
             self._remote,

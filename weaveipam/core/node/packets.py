@@ -101,14 +101,6 @@ class Packets:
         should_reply, reports = self._versions.handle_unsupported(header, now)
         return (*reports, *(self.sends(header.endpoint, ()) if should_reply else ()))
 
-    def version_for(self, target: Endpoint) -> int:
-        """Returns the wire version in which packets are sent to an endpoint."""
-        return self._versions.codec_for(target).version
-
-    def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
-        """Reports the sender of a message if the message shows that its release is too old."""
-        return self._versions.check_release(header, message, now)
-
     def sends(self, target: Endpoint, messages: Sequence[Message], *, stream: bool = False) -> Iterator[Send]:
         """
         Yields the packets for messages to one target, in order. Without messages, yields an empty datagram.

@@ -76,15 +76,13 @@ WIRE_VERSION = 5
 The current wire version, which is the first byte of a packet's content.
 
 It must stay below 128, because `gossip.seal` uses the high bit to identify encrypted packets. Only this
-version and the previous one can be read, apart from `_ALSO_READ`.
+version and the previous one can be read.
 """
-_ALSO_READ = {5: (3,)}
+PEER_VERSION_MIN = 5
 """
-The older versions that a wire version never writes, but reads if the sender also supports a common version.
+The wire version of 0.7.0. A peer that supports only lower versions is rejected, so none of them is written.
 
-COMPAT(0.6.0, running): that release writes version 3 until it has heard from a peer. If those packets were
-dropped, its first probe of each member would fail after every restart. The fields that version 3 lacks must
-therefore keep their defaults.
+COMPAT(0.7.0, running): that release writes version 4 until it has heard from a peer, so that is still read.
 """
 
 CHECKSUM_BYTES = 4
@@ -417,10 +415,10 @@ class Wire:
     def __init__(self, schema: Schema) -> None:
         self.current = PacketCodec(schema, schema.version)
         """The current version, for peers that are known to support it."""
-        self.previous = PacketCodec(schema, schema.version - 1) if schema.version > 1 else self.current
-        """The previous version (if there is one), for all other peers."""
+        is_oldest = schema.version in {1, PEER_VERSION_MIN}
+        self.previous = self.current if is_oldest else PacketCodec(schema, schema.version - 1)
+        """The previous version (if it is supported), for all other peers."""
         self._versions = sorted({self.previous.version, self.current.version})
-        self._also_read = _ALSO_READ.get(schema.version, ())
 
     def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
         """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
@@ -446,7 +444,7 @@ class Wire:
                 # so a flipped bit there must not cause fields to be dropped.
                 return self.current.decode_entries(entries)
             header = self.current.decode_header(entries[0])
-            if content[0] in self._also_read and header.max_version in self._versions:
+            if content[0] == self.current.version - 1 and header.max_version in self._versions:
                 return self.current.decode_entries(entries)
         except (ValueError, msgpack.UnpackException) as error:
             raise PeerError(f"malformed packet: {error}") from error

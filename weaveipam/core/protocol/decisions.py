@@ -236,7 +236,7 @@ class ClusterConfig:
     kept: Annotated[tuple[Allocation, ...], Flag.BULKY] = ()
     """The `Command.kept` of the decisions in `statements`. `still_kept` omits the stale entries."""
     absent: tuple[Absence, ...] | None = None
-    """The members that are marked as absent, sorted. None while a member may still run 0.3.0."""
+    """The members that are marked as absent, sorted. None until a decision has set the field."""
 
     @property
     def absent_since(self) -> dict[Peer, int]:

@@ -45,7 +45,7 @@ class Reference(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A finding that needs attention. COMPAT(0.5.0, running): that release sends only `kind` and `detail`."""
+    """A finding that needs attention."""
 
     kind: str
     """A stable kebab-case name."""

@@ -150,7 +150,7 @@ class NodeProfile(NamedTuple):
     is_cordoned: bool = False
     """Whether the node may be shut down soon."""
     avoids_cordoned: bool = False
-    """Whether the daemon elects cordoned nodes last. COMPAT(0.6.0, running): that release does not."""
+    """COMPAT(0.7.0, running): always true, because that release otherwise does not avoid cordoned nodes."""
     has_kube_proxy: bool = False
     """COMPAT(0.7.0, running): that release has this instead of kube-proxy among the `prerequisites`."""
     bond_ports: tuple[str, ...] = ()
@@ -183,7 +183,7 @@ def profile_to_document(profile: NodeProfile) -> dict[str, Any]:
         **{key: list(map(str, values[key])) for key in ("gateways", *_PROBED, *_HEARD)},
         "held": sorted(map(str, profile.local.held)),
         "links": list(map(_format_link, profile.links)),
-        # COMPAT(0.6.0, running): that release expects each MAC address to be wrapped in a list.
+        # COMPAT(0.7.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
         **{

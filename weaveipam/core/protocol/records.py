@@ -113,7 +113,7 @@ class KnownPeer:
     peer: Peer
     endpoint: Endpoint
     max_version: int = 0
-    """The peer's highest wire version, or 0 if it is unknown."""
+    """COMPAT(0.7.0, stored): only that release uses this, for the peer's highest wire version."""
 
     @property
     def record_key(self) -> RecordKey:

@@ -616,7 +616,7 @@ class Allocation(NamedTuple):
     """
     When the TTL or the labels of a durable allocation last changed, as Unix time, or 0 if they never have.
 
-    Every change raises it, whatever the clock says. COMPAT(0.5.0, running): that release drops this field.
+    Every change raises it, whatever the clock says.
     """
 
     @property

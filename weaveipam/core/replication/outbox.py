@@ -144,11 +144,10 @@ class Outbox:
             if (place := self._places.get(number)) is None:
                 continue
             in_flight = self._in_flight[place]
-            if reply.keeps_durable or is_name_place(place):
-                in_flight.replied.add(member)
-                in_flight.has_room |= not reply.is_full and member != self._replica_set.standby
-                if number in in_use:
-                    in_flight.in_use.add(member)
+            in_flight.replied.add(member)
+            in_flight.has_room |= not reply.is_full and member != self._replica_set.standby
+            if number in in_use:
+                in_flight.in_use.add(member)
             self._advance(in_flight, now)
 
     def _advance(self, in_flight: InFlight, now: float) -> None:

@@ -101,7 +101,7 @@ class RecordFetch:
         if reply.agrees:
             del self._sources[member]
             return ()
-        if page is None:  # COMPAT(0.4.0, running): that release ignores the query
+        if page is None:
             return None
         # `listed` changes when a decision replaces all of the member's records. The earlier pages are then
         # outdated, so start over.

@@ -131,9 +131,6 @@ class Replicator:
             return [SendMessage(header.endpoint, Decided(self._replica_set.state.config.number))]
         if self._local.trust.is_excluded(header.sender):
             return []
-        if all(entry.action is NameAction.CHECK for entry in message.entries):  # COMPAT(0.5.0, running)
-            self._reconciliation.compare([entry.record.place for entry in message.entries], now)
-            return []
         writes, reply = self._elector.handle(self._without_late_records(header.sender, message), now)
         return [*writes] if reply is None else [*writes, SendMessage(header.endpoint, reply)]
 

@@ -9,16 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable
 from functools import partial
 
 from aiohttp import web
 
 from weaveipam.client import responses
-from weaveipam.config.pool_printer import with_stored_mode
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
-from weaveipam.core.protocol.requests.pools import PoolUse
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.daemon.changes import RETAINED_MAX, Change, RecentChanges, RecentPools
 from weaveipam.daemon.http.documents import (
@@ -66,11 +63,7 @@ async def _get_pool_changes(ask: Ask, request: web.Request, query: Fields) -> we
         "complete": names is None,
         "last": last,
     }
-    return long_reply(status.pools, _stored_pool_documents, envelope)
-
-
-def _stored_pool_documents(uses: Iterable[PoolUse]) -> list[responses.Pool]:
-    return [{**pool, "definition": with_stored_mode(pool["definition"])} for pool in pool_documents(uses)]
+    return long_reply(status.pools, pool_documents, envelope)
 
 
 async def _get_allocation_changes(request: web.Request, query: Fields) -> web.Response:

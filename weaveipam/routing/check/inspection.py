@@ -125,7 +125,7 @@ class HostInspector:
         findings = findings_of(reports)
         return {
             "findings": [(finding.kind, finding.detail) for finding in findings],
-            "subjects": [finding.subject for finding in findings],  # COMPAT(0.6.0, running): it expects pairs
+            "subjects": [finding.subject for finding in findings],  # COMPAT(0.7.0, running): it expects pairs
             "settings": self._settings(),
             "addresses": addresses,
             "failing": self._monitor.lasting(),

@@ -412,22 +412,17 @@ def test_an_eligible_incumbent_stays(
 
 
 @pytest.mark.parametrize(
-    ("cordoned", "endpoints", "outdated", "expected"),
+    ("cordoned", "endpoints", "expected"),
     [
-        pytest.param("a", "z", "", "bc", id="endpoints on another segment"),
-        pytest.param("a", "ab", "", "b", id="another endpoint"),
-        pytest.param("a", "a", "", "a", id="the only endpoint"),
-        pytest.param("abc", "z", "", "abc", id="all are cordoned"),
-        pytest.param("a", "z", "c", "abc", id="beside 0.6.0"),
-        pytest.param("a", "z", "z", "bc", id="0.6.0 on another segment"),
+        pytest.param("a", "z", "bc", id="endpoints on another segment"),
+        pytest.param("a", "ab", "b", id="another endpoint"),
+        pytest.param("a", "a", "a", id="the only endpoint"),
+        pytest.param("abc", "z", "abc", id="all are cordoned"),
     ],
 )
-def test_cordoned_nodes_come_last(cordoned: str, endpoints: str, outdated: str, expected: str) -> None:
-    """New addresses avoid cordoned nodes, if all daemons on the segment agree on that."""
-    hosts = {
-        name: node._replace(is_cordoned=name in cordoned, avoids_cordoned=name not in outdated)
-        for name, node in HOSTS.items()
-    }
+def test_cordoned_nodes_come_last(cordoned: str, endpoints: str, expected: str) -> None:
+    """New addresses avoid cordoned nodes."""
+    hosts = {name: node._replace(is_cordoned=name in cordoned) for name, node in HOSTS.items()}
     services = [service(endpoints, Announced(f"10.0.0.{number}", "local")) for number in range(100, 130)]
 
     assert {*expected} == {choice(web, hosts=hosts).node for web in services}

@@ -22,8 +22,6 @@ class NameAction(IntEnum):
     """
     LOOKUP = 3
     """Only report whether a record is stored."""
-    CHECK = 4
-    """COMPAT(0.5.0, running): asks the owner to send an `END` if the name is no longer in use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +45,7 @@ class RecordQuery:
     origin: str = ""
     """If it is not empty, only records with this `origin` are returned."""
     digest: int | None = None
-    """
-    The digest of the records that the sender expects. If the receiver's are equal, it sends no page.
-
-    COMPAT(0.5.0, running): that release ignores it, and always sends the page.
-    """
+    """The digest of the records that the sender expects. If the receiver's are equal, it sends no page."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +77,7 @@ class NameReply:
     is_full: bool = False
     """Whether the sender now stores more names than a cluster is allowed to have."""
     keeps_durable: bool = False
-    """Whether the sender keeps the records of unnamed allocations. COMPAT(0.3.0, running): it does not."""
+    """COMPAT(0.7.0, running): always true, because that release otherwise does not count the replica."""
     page: RecordPage | None = None
     """The result of the request's `query`."""
     agrees: bool = False

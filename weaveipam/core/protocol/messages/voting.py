@@ -48,7 +48,7 @@ class AdmissionRequest:
     It may have been an elector, and some members may not know yet that it has left.
     """
     knows_absences: bool = False
-    """Whether the new daemon's configuration has `absent`. If not, a decision first clears all absences."""
+    """Whether the new daemon's configuration has `absent`. If not, it would ignore the marks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class Candidacy:
     may_stay: bool = False
     """Whether the shutdown is still uncertain. The sender can then be an elector if too few others can."""
     obeys_absences: bool = field(default=False, compare=False)
-    """Whether the sender runs a release that transfers nothing to members that are marked as absent."""
+    """COMPAT(0.7.0, running): always true, because that release takes any other sender for 0.3.0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -354,9 +354,6 @@ class Candidates:
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
         supports_incumbents = all(nodes[name].terms is not None for name in up)
         cordoned = frozenset(name for name in up if nodes[name].is_cordoned)
-        # COMPAT(0.6.0, running): that release would not take an address that the hash gives to such a node.
-        if cordoned and not all(nodes[name].avoids_cordoned for name in up):
-            cordoned = frozenset()
         verdicts = Verdicts(self._faults_on(rule, links), steady, responsive, nodes)
         return Segment(
             up, frozenset(up), responsive, steady, allowed, why_none, supports_incumbents, cordoned, verdicts

@@ -110,6 +110,8 @@ def test_options_after_the_command_belong_to_it_if_it_has_them() -> None:
     assert "a" == parse(["status", "--node", "a"]).node
     for line in ("allocations --namespace shop", "netbox diff --cluster a", "release --key -s1", "x -- -v1"):
         assert line.split() == parse(line.split()).arguments
+    assert ["allocations", "--namespace", "shop"] == parse(["allocations", "-n", "shop"]).arguments
+    assert ["idle-names", "--namespace=shop"] == parse(["idle-names", "-nshop"]).arguments
 
 
 @pytest.mark.slow

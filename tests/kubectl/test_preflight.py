@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import subprocess
 import sys
@@ -45,10 +46,10 @@ mode: "{mode}"
 class Operator(Kubectl):
     """A user with the plugin's script, kubectl and Helm."""
 
-    def create(self, *items: Object) -> None:
-        """Creates objects in kube-system."""
+    def create(self, *items: Object, namespace: str = "kube-system") -> None:
+        """Creates objects."""
         text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
-        self.run(f"kubectl -n kube-system create --validate=false -f - <<< {shlex.quote(text)}")
+        self.run(f"kubectl -n {namespace} create --validate=false -f - <<< {shlex.quote(text)}")
 
     def init(self, pods: str, mode: str = "") -> None:
         """Lets the real kubeadm write its ConfigMaps and kube-proxy."""
@@ -87,6 +88,7 @@ def user(any_kubeconfig: Path, tmp_path: Path) -> Iterator[Operator]:
     operator = Operator(any_kubeconfig, tmp_path, "helm", "kubeadm")
     yield operator
     operator.run("kubectl -n kube-system delete node,ds,deploy,pod,cm,svc --all --force --wait=false")
+    operator.run("kubectl -n default delete ds,cm --all")
 
 
 def node(system: str = "Debian", *, ready: bool = False, **metadata: Any) -> Object:
@@ -230,9 +232,14 @@ CLUSTERS = {
         ["Migrate from MetalLB", "ports.gossip=7783", "announceFromControlPlane=true"],
     ),
     "kube-vip": (
-        [node(ready=True), static_pod("kube-vip", env=[{"name": "svc_enable", "value": "true"}])],
+        [node(ready=True), static_pod("kube-vip", env=[{"name": "svc_enable", "value": "True"}])],
         ("services", 0),
         ["Migrate from kube-vip", "an unrecognized product"],
+    ),
+    "frr-k8s-on-k0s": (
+        [node(), daemon_set("kube-router"), daemon_set("frr-k8s", "quay.io/metallb/frr-k8s:v0.0.21")],
+        ("services", 0),
+        ["Load balancers: not found", "kube-router"],
     ),
     "cilium-and-control-plane-vip": (
         [
@@ -265,6 +272,40 @@ def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
 
     assert [] == [part for part in parts if part not in report + command], report + command
     assert ("pod-network" in features) == ("pool" in config_in(user.render(command)))
+
+
+@needs_helm
+@pytest.mark.slow
+def test_a_range_for_services(user: Operator) -> None:
+    """The command creates a `layer2` pool, unless its addresses are in use or another product serves them."""
+    vip = [{"name": "cp_enable", "value": "1"}, {"name": "address", "value": "192.0.2.99"}]
+    user.create(node(ready=True), static_pod("kube-vip", env=vip))
+    arguments = "services --service-range 192.0.2.200-192.0.2.219,203.0.113.0/28"
+
+    command, report = user.preflight(arguments)
+
+    (pool,) = config_in(user.render(command))["pool"]
+    assert (["192.0.2.200-192.0.2.219", "203.0.113.0/28"], "layer2") == (pool["ranges"], pool["services"])
+    assert ["203.0.113.0/28"] == re.findall(r"(\S+) is in no known subnet", report)
+    user.create(daemon_set("speaker", "quay.io/metallb/speaker"))
+    command, report = user.preflight("services --service-range 192.0.2.0/28,192.0.2.99", 4)
+    assert "" == command
+    assert all(words in report for words in ("of node a", "control plane's address", "Omit --service-range"))
+
+
+@needs_helm
+@pytest.mark.nightly
+def test_cilium_in_another_namespace_has_replaced_kube_proxy(user: Operator) -> None:
+    """A kube-proxy whose selector matches no node is ignored, and an unknown pod network gets no command."""
+    user.init("10.244.0.0/16", "ipvs")
+    user.create(node(ready=True))
+    assert "" == user.preflight("pod-network", 4)[0]
+    stop = json.dumps({"spec": {"template": {"spec": {"nodeSelector": {"stopped": "true"}}}}})
+    user.run(f"kubectl -n kube-system patch ds kube-proxy -p '{stop}'")
+    settings = config_map("cilium-config", {"kube-proxy-replacement": "True"})
+    user.create(daemon_set("cilium-agent"), settings, namespace="default")
+
+    assert "Cilium replaces kube-proxy" in user.preflight("services")[1]
 
 
 @needs_helm

@@ -20,6 +20,8 @@ from ipaddress import IPv4Network
 from ipaddress import IPv6Network
 from ipaddress import ip_address
 from ipaddress import ip_network
+from ipaddress import summarize_address_range
+from itertools import islice
 from pathlib import Path
 from typing import Any
 from typing import IO
@@ -31,6 +33,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -120,7 +123,7 @@ class Invocation:
 
     def kubectl(self, *arguments: str) -> list[str]:
         """Returns a kubectl command line with the user's global options."""
-        return ["kubectl", f"--namespace={self.namespace}", *self.kubectl_options, *arguments]
+        return [*_find_kubectl(), f"--namespace={self.namespace}", *self.kubectl_options, *arguments]
 
     def in_pod(self, pod: str, *command: str, flags: tuple[str, ...] = ()) -> list[str]:
         """Returns the kubectl command line that runs `command` in the daemon container of a pod."""
@@ -130,6 +133,12 @@ class Invocation:
         """Returns the weaveipam command line, with `-` in place of the file name in `words[word]`."""
         at = self.positions[word]
         return [*PROGRAM, *self.arguments[:at], "-", *self.arguments[at + 1 :]]
+
+
+def _find_kubectl() -> list[str]:
+    """Returns the command for kubectl. Some distributions start plugins without having it on the PATH."""
+    program = next(filter(shutil.which, ("kubectl", "microk8s", "k0s", "k3s")), "kubectl")
+    return [program] if program == "kubectl" else [program, "kubectl"]
 
 
 def parse(arguments: list[str]) -> Invocation:
@@ -152,6 +161,8 @@ def parse(arguments: list[str]) -> Invocation:
             if not value:
                 raise PluginError(f"{argument.rstrip('=')} needs a value", EXIT_USAGE)
             invocation.set_option(name, value)
+        elif is_for_command:
+            invocation.arguments += [name, *islice(rest, 1)] if value is None else [f"{name}={value}"]
         elif argument in OPTIONS_WITH_VALUE:
             invocation.arguments += [argument, next(rest, "")]
         elif argument == "--":
@@ -188,9 +199,14 @@ def capture(
     )
 
 
+def printable(text: str) -> str:
+    """Escapes control characters, so that text from a cluster's objects cannot control the terminal."""
+    return "".join(it if it.isprintable() else it.encode("unicode_escape").decode() for it in text)
+
+
 def note(text: str) -> None:
     """Prints a message of the plugin to standard error."""
-    print(f"kubectl weaveipam: {text}", file=sys.stderr, flush=True)
+    print(*map(printable, f"kubectl weaveipam: {text}".split("\n")), sep="\n", file=sys.stderr, flush=True)
 
 
 # weaveipam.kubectl.downloads
@@ -391,9 +407,9 @@ class Reader:
         """Returns the objects of a kind. It handles errors like `get`."""
         return list(self.get(kind, *options).get("items", ()))
 
-    def config_map(self, name: str) -> dict[str, str]:
+    def config_map(self, name: str, *options: str) -> dict[str, str]:
         """Returns the data of a ConfigMap. It handles errors like `get`."""
-        return dict(self.get(f"configmap/{name}").get("data", {}))
+        return dict(self.get(f"configmap/{name}", *options).get("data", {}))
 
 
 def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
@@ -412,6 +428,11 @@ def container_flags(container: Object) -> dict[str, str]:
     """Returns the last value of each flag of a container, even if a shell starts its program."""
     words = " ".join([*container.get("command", ()), *container.get("args", ())]).split()
     return {name: values[-1] for name, values in parse_flags(words).items()}
+
+
+def is_true(text: str) -> bool:
+    """Returns whether Go's flags or YAML 1.1 read a value as true."""
+    return text.lower() in {"true", "t", "1", "yes", "y", "on"}
 
 
 def scalar_in(document: str, key: str) -> str:
@@ -440,6 +461,9 @@ POD_NETWORKS = {
     "Flannel": "kube-flannel",
     "Weave Net": "weave-kube",
     "OVN-Kubernetes": "ovnkube-node",
+    "Kube-OVN": "kube-ovn-cni",
+    "Antrea": "antrea-agent",
+    "kindnet": "kindnet",
 }
 """A word in the DaemonSet of each pod network. Canal comes first, because it contains two of the others."""
 UNRECOGNIZED = "an unrecognized product"
@@ -505,20 +529,36 @@ class Cluster:
         return ",".join(self._server_flags.get(name, ()))
 
     @cached_property
+    def _daemon_sets(self) -> list[Object]:
+        """The DaemonSets, except those that were stopped, such as with a selector that matches no node."""
+        return [item for item in self.reader.items("daemonsets", "--all-namespaces") if self._has_nodes(item)]
+
+    def _has_nodes(self, daemon_set: Object) -> bool:
+        status, spec = daemon_set["status"], daemon_set["spec"]["template"]["spec"]
+        if status.get("currentNumberScheduled") or not self.nodes:
+            return True
+        selector = spec.get("nodeSelector", {}).items() - {("kubernetes.io/os", "linux")}
+        return any(selector <= node["metadata"].get("labels", {}).items() for node in self.nodes)
+
+    @cached_property
     def _workloads(self) -> list[tuple[str, Object]]:
-        """The names and pod specs of all DaemonSets, and of the static pods on one control plane node."""
+        """The names and pod specs of the DaemonSets, and of the static pods on one control plane node."""
         on_node = [f"--field-selector=spec.nodeName={node['metadata']['name']}" for node in self.nodes[:1]]
-        daemon_sets = self.reader.items("daemonsets", "--all-namespaces")
-        return [(item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in daemon_sets] + [
+        return [
+            (item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in self._daemon_sets
+        ] + [
             ("", pod["spec"])
             for pod in self.reader.items("pods", *on_node)
             if "kubernetes.io/config.mirror" in pod["metadata"].get("annotations", {})
         ]
 
-    def runs(self, word: str) -> bool:
-        """Returns whether a word is in the name of a DaemonSet, or of a system container or its image."""
+    def runs(self, *words: str) -> bool:
+        """Returns whether the names of a system container, its image and its DaemonSet have all the words."""
         return any(
-            re.search(rf"\b{word}\b", f"{name} {container['name']} {container.get('image')}")
+            all(
+                re.search(rf"\b{it}\b", f"{name} {container['name']} {container.get('image')}")
+                for it in words
+            )
             for name, spec in self._workloads
             for container in spec["containers"]
         )
@@ -558,6 +598,8 @@ class Cluster:
         for name, word in POD_NETWORKS.items():
             if self.runs(word):
                 return name
+        if self.runs("kube-router") and is_true(self.flag("kube-router", "run-router") or "true"):
+            return "kube-router"
         if self.has_built_in_flannel:
             return "Flannel"
         # A kubelet becomes ready only when the node has a CNI configuration.
@@ -597,7 +639,7 @@ class Cluster:
             flags.get("proxy-mode") or "iptables",
             parse_cidrs(flags.get("cluster-cidr", "")),
             flags.get("detect-local-mode") or "ClusterCIDR",
-            flags.get("ipvs-strict-arp") == "true",
+            is_true(flags.get("ipvs-strict-arp", "")),
         )
 
     def _read_proxy_flags(self) -> dict[str, str] | None:
@@ -612,7 +654,7 @@ class Cluster:
             for name in names:
                 if document := self.reader.config_map(name).get(file):
                     return {flag: scalar_in(document, key) for flag, key in _PROXY_KEYS.items()}
-        if self.distribution != "k3s" or self.server_flag("disable-kube-proxy") == "true":
+        if self.distribution != "k3s" or is_true(self.server_flag("disable-kube-proxy")):
             return None
         # An argument for the embedded kube-proxy that has dashes of its own looks like a flag of the server.
         flags = {flag: self.server_flag(flag) for flag in _PROXY_KEYS}
@@ -625,7 +667,46 @@ class Cluster:
     @cached_property
     def cilium_config(self) -> dict[str, str]:
         """The settings of Cilium."""
-        return self.reader.config_map("cilium-config") if self.pod_network == "Cilium" else {}
+        for item in self._daemon_sets:
+            if any(it["name"] == "cilium-agent" for it in item["spec"]["template"]["spec"]["containers"]):
+                return self.reader.config_map("cilium-config", f"--namespace={item['metadata']['namespace']}")
+        return {}
+
+    @cached_property
+    def node_addresses(self) -> dict[str, str]:
+        """The name of the Node that has each IP address or host name."""
+        return {
+            entry["address"]: node["metadata"]["name"]
+            for node in self.nodes
+            for entry in node["status"].get("addresses", ())
+        }
+
+    @cached_property
+    def node_subnets(self) -> list[Cidr]:
+        """The subnets that Calico has detected. Other node addresses are assumed to be in a /24 or /64."""
+        notes = (node["metadata"].get("annotations", {}) for node in self.nodes)
+        known = parse_cidrs(
+            ",".join(it.get(f"projectcalico.org/IPv{n}Address", "") for it in notes for n in "46")
+        )
+        hosts = parse_cidrs(",".join(self.node_addresses))
+        others = (host for host in hosts if not any(host[0] in subnet for subnet in known))
+        return [*known, *dict.fromkeys(it.supernet(new_prefix={4: 24, 6: 64}[it.version]) for it in others)]
+
+    @cached_property
+    def control_plane_addresses(self) -> set[str]:
+        """The virtual IPs of the API server, as far as kube-vip or kubeadm shows them."""
+        found = {scalar_in(self._kubeadm_config, "controlPlaneEndpoint").partition(":")[0]}
+        for settings in self._kube_vip_settings():
+            if is_true(settings.get("cp_enable") or settings.get("controlplane", "")):
+                found.update(
+                    it for key in ("address", "vip_address", "vip") for it in settings.get(key, "").split(",")
+                )
+        return found - {"", *self.node_addresses}
+
+    def _kube_vip_settings(self) -> Iterator[dict[str, str]]:
+        """Yields the flags and the environment variables of each kube-vip container."""
+        for found, _ in self._containers("kube-vip"):
+            yield container_flags(found) | {it["name"]: it.get("value", "") for it in found.get("env", ())}
 
     @cached_property
     def has_service_pools(self) -> bool:
@@ -649,13 +730,16 @@ class Cluster:
     def load_balancers(self) -> list[str]:
         """The names of the other products that serve LoadBalancer Services."""
         is_bundled = self.distribution == "k3s" and "servicelb" not in self.server_flag("disable")
-        kube_vip = [entry for found, _ in self._containers("kube-vip") for entry in found.get("env", ())]
-        has_lb_ipam = self.pod_network == "Cilium" and self.cilium_config.get("enable-lb-ipam") != "false"
+        kube_vip = (it.get("svc_enable") or it.get("services", "") for it in self._kube_vip_settings())
+        has_lb_ipam = self.pod_network == "Cilium" and is_true(
+            self.cilium_config.get("enable-lb-ipam", "true")
+        )
         products = {
-            "MetalLB": self.runs("metallb"),
+            # FRR-K8s is in MetalLB's registry too, but has no speaker.
+            "MetalLB": self.runs("metallb", "speaker") or bool(self.metallb_controller),
             "PureLB": self.runs("lbnodeagent"),
-            "kube-vip": {"name": "svc_enable", "value": "true"} in kube_vip,
-            "ServiceLB": is_bundled or self.server_flag("enable-servicelb") == "true" or self.runs("svclb"),
+            "kube-vip": any(map(is_true, kube_vip)),
+            "ServiceLB": is_bundled or is_true(self.server_flag("enable-servicelb")) or self.runs("svclb"),
             "Cilium's LB-IPAM": has_lb_ipam
             and bool(self.reader.items("ciliumloadbalancerippools.cilium.io")),
         }
@@ -707,6 +791,8 @@ class Plan:
     features: list[str]
     pod_cidrs: list[Cidr]
     """The CIDRs of a new pod network: the user's choice, or else that of `_choose_pod_cidrs`."""
+    service_ranges: dict[str, list[Cidr]]
+    """The ranges of a new pool for Services, each with the CIDRs that it consists of."""
     values: dict[str, object] = field(default_factory=dict)
     """The Helm values, by dotted name."""
     changes: list[str] = field(default_factory=list)
@@ -747,8 +833,10 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
     if cluster.pod_network == UNRECOGNIZED:
         plan.changes.append(
             "Some nodes already have a CNI configuration. If it is from a pod network that you use, omit the "
-            "feature pod-network. Otherwise remove it from /etc/cni/net.d, unless it is weaveipam's."
+            "feature pod-network. Otherwise remove it from /etc/cni/net.d, unless it is weaveipam's. To get "
+            "the command regardless, specify --pod-cidr."
         )
+        plan.has_command &= bool(plan.pod_cidrs)
     elif cluster.pod_network:
         plan.pod_cidrs = []
         plan.refuse(
@@ -769,19 +857,42 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
     plan.values["podNetwork.ranges"] = [str(cidr) for cidr in plan.pod_cidrs]
 
 
-def _avoid_overlaps(cluster: Cluster, plan: Plan) -> None:
+def _find_overlap(cluster: Cluster, cidrs: list[Cidr], pod_cidrs: list[Cidr]) -> str:
+    """Describes the first thing in the cluster that uses some of these addresses, or returns nothing."""
     used = {cidr: f"the Service CIDR {cidr}" for cidr in cluster.service_cidrs}
-    for node in cluster.nodes:
-        for entry in node["status"].get("addresses", ()):
-            owner = f"the address {entry['address']} of node {node['metadata']['name']}"
-            used |= dict.fromkeys(parse_cidrs(entry["address"]), owner)
+    used |= {cidr: f"the pod CIDR {cidr}" for cidr in pod_cidrs}
+    for address, name in cluster.node_addresses.items():
+        used |= dict.fromkeys(parse_cidrs(address), f"the address {address} of node {name}")
+    for address in sorted(cluster.control_plane_addresses):
+        used |= dict.fromkeys(parse_cidrs(address), f"the control plane's address {address}")
+    return next((user for cidr, user in used.items() for it in cidrs if cidr[0] in it or it[0] in cidr), "")
+
+
+def _avoid_overlaps(cluster: Cluster, plan: Plan) -> None:
     for pods in plan.pod_cidrs:
-        if users := [user for cidr, user in used.items() if cidr[0] in pods or pods[0] in cidr]:
-            plan.refuse(f"The pod CIDR {pods} overlaps {users[0]}. Choose another one with --pod-cidr.")
+        if user := _find_overlap(cluster, [pods], []):
+            plan.refuse(f"The pod CIDR {pods} overlaps {user}. Choose another one with --pod-cidr.")
+
+
+def _add_service_pool(cluster: Cluster, plan: Plan) -> None:
+    if not plan.service_ranges:
+        return
+    if cluster.has_service_pools:
+        plan.refuse('--service-range is only for the first pool. See "Configure a pool" in the manual.')
+    subnets = cluster.node_subnets
+    for text, cidrs in plan.service_ranges.items():
+        if user := _find_overlap(cluster, cidrs, plan.pod_cidrs or cluster.pod_cidrs):
+            plan.refuse(f"The range {text} overlaps {user}. Choose unused addresses with --service-range.")
+        elif subnets and not any(cidrs[0][0] in it and cidrs[-1][-1] in it for it in subnets):
+            plan.notes.append(
+                f"The range {text} is in no known subnet of the nodes, which seem to be in "
+                f"{join_cidrs(subnets[:3])}. Clients reach it only if its subnet is on the nodes' segment."
+            )
+    plan.values["services.pools"] = [{"name": "lan", "ranges": [*plan.service_ranges], "services": "layer2"}]
 
 
 def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
-    if cluster.distribution == "k3s" and cluster.server_flag("disable-network-policy") != "true":
+    if cluster.distribution == "k3s" and not is_true(cluster.server_flag("disable-network-policy")):
         plan.changes.append(
             "K3s runs its own policy controller. Start its servers with --disable-network-policy."
         )
@@ -811,7 +922,8 @@ def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
 
 
 def _find_proxy(cluster: Cluster, plan: Plan) -> None:
-    if cluster.cilium_config.get("kube-proxy-replacement") in {"true", "strict"}:
+    replacement = cluster.cilium_config.get("kube-proxy-replacement", "")
+    if is_true(replacement) or replacement == "strict":
         plan.notes.append(
             "Cilium replaces kube-proxy. Keep node addresses out of your pools, because Cilium can cut such "
             'a node off, and read "Run beside Cilium" in the manual.'
@@ -831,7 +943,7 @@ def _require_strict_arp(cluster: Cluster, plan: Plan) -> None:
 
 def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
     are_all_excluded = 0 < len(cluster.nodes) == len(cluster.excluded_nodes)
-    if are_all_excluded or cluster.flag("speaker", "ignore-exclude-lb") == "true":
+    if are_all_excluded or is_true(cluster.flag("speaker", "ignore-exclude-lb")):
         plan.values["services.announceFromControlPlane"] = True
 
 
@@ -840,6 +952,8 @@ def _name_migrations(cluster: Cluster, plan: Plan) -> None:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
         if name == "PureLB":
             plan.refuse(f"{served} weaveipam would allocate from the same service groups. Follow {guide}")
+        elif plan.service_ranges:
+            plan.refuse(f"{served} Omit --service-range, and follow {guide}")
         elif not cluster.has_service_pools:
             plan.notes.append(
                 f"{served} These values add no pool, so they change no address. Before you create a pool, "
@@ -877,15 +991,18 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),
     (_choose_announcers, {"services"}),
+    (_add_service_pool, {"services"}),
     (_name_migrations, {"services"}),
     (_fit_multus, {"secondary-networks"}),
 )
 """The rules in the order in which they run, each with the features that need it."""
 
 
-def make_plan(cluster: Cluster, features: list[str], pod_cidrs: list[Cidr]) -> Plan:
+def make_plan(
+    cluster: Cluster, features: list[str], pod_cidrs: list[Cidr], service_ranges: dict[str, list[Cidr]]
+) -> Plan:
     """Applies the rules for these features. A pod network that weaveipam already provides stays as it is."""
-    plan, checked = Plan(features, pod_cidrs), set(features)
+    plan, checked = Plan(features, pod_cidrs, service_ranges), set(features)
     _enable_features(cluster, plan)
     if cluster.pod_network == "weaveipam":
         checked.discard("pod-network")
@@ -913,7 +1030,7 @@ def preflight(invocation: Invocation) -> int:
     at = invocation.positions[0]
     options = _parse_arguments([*invocation.arguments[:at], *invocation.arguments[at + 1 :]])
     cluster = Cluster(Reader(invocation))
-    plan = make_plan(cluster, options.features, options.pod_cidr)
+    plan = make_plan(cluster, options.features, options.pod_cidr, options.service_range)
     if not options.image and not cluster.installation and plan.has_command:
         plan.notes.append("Unless the chart refers to your image or the nodes already have it, add --image.")
     print(*_report(cluster, plan), "", sep="\n", file=sys.stderr)
@@ -938,11 +1055,20 @@ def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
     add("--chart", default="deploy/helm/weaveipam", help="the chart to install (default: %(default)s)")
     add("--pod-cidr", type=_strict_cidrs, default=[], metavar="CIDR[,CIDR]", help="instead of the cluster's")
     add(
+        "--service-range",
+        type=_service_ranges,
+        default={},
+        metavar="RANGE[,RANGE]",
+        help="the addresses of a layer2 pool, such as 192.0.2.200-192.0.2.219",
+    )
+    add(
         "-o", "--output", choices=("command", "values"), help="print a command (the default) or a values file"
     )
     options = parser.parse_intermixed_args(arguments)
     if options.pod_cidr and "pod-network" not in options.features:
         parser.error("--pod-cidr needs the feature pod-network")
+    if options.service_range and "services" not in options.features:
+        parser.error("--service-range needs the feature services")
     return options
 
 
@@ -961,6 +1087,20 @@ def _strict_cidrs(text: str) -> list[Cidr]:
     if any(cidr.num_addresses == 1 for cidr in cidrs):
         raise argparse.ArgumentTypeError(f"{text} has a single address. Write a CIDR, such as 10.244.0.0/16")
     return cidrs
+
+
+def _service_ranges(text: str) -> dict[str, list[Cidr]]:
+    ranges: dict[str, list[Cidr]] = {}
+    for part in text.replace(" ", "").split(","):
+        first, dash, last = part.partition("-")
+        try:
+            ends = (
+                (ip_address(first), ip_address(last)) if dash else (ip_network(part)[0], ip_network(part)[-1])
+            )
+            ranges[part] = list(summarize_address_range(*ends))
+        except (ValueError, TypeError) as error:
+            raise argparse.ArgumentTypeError(f"{error}. Write a CIDR, or FIRST-LAST") from None
+    return ranges
 
 
 def _report(cluster: Cluster, plan: Plan) -> Iterator[str]:
@@ -1001,13 +1141,14 @@ def _helm_command(
     else:
         yield f"helm install {shlex.join(words)}"
     for name, value in values.items():
-        if isinstance(value, list):
+        option = {"image.tag": "--set-string", "services.pools": "--set-json"}.get(name, "--set")
+        if isinstance(value, list) and option == "--set":
             text = "{" + ",".join(value) + "}"
         elif isinstance(value, str):
             text = re.sub(r"[\\,{]", r"\\\g<0>", value)
         else:
             text = json.dumps(value)
-        yield shlex.join(["--set-string" if name == "image.tag" else "--set", f"{name}={text}"])
+        yield shlex.join([option, f"{name}={text}"])
 
 
 def _values_file(values: dict[str, object]) -> Iterator[str]:
@@ -1140,6 +1281,7 @@ class TakeOverPlanner(NamedTuple):
     classes: Collection[str]
     node_addresses: Collection[str]
     may_renumber: bool
+    control_plane_addresses: Collection[str] = ()
 
     def plan(self, service: Object) -> ServiceStep:
         """Returns the step for a Service."""
@@ -1167,7 +1309,14 @@ class TakeOverPlanner(NamedTuple):
     def _find_obstacle(self, service: Object, shown: str) -> str:
         # The controller would already have replaced the status if it could fulfil the request.
         requests = {service["spec"].get("loadBalancerIP", ""), *_annotation_values(service, _REQUEST_KEY)}
-        if requested := ", ".join(sorted(requests - _NO_REQUEST)):
+        requested = ", ".join(sorted(requests - _NO_REQUEST))
+        shared = [address for address in status_addresses(service) if address in self.control_plane_addresses]
+        if shared and (requested or not self.may_renumber):
+            return (
+                f"shares the control plane's address {shared[0]}, which must not be in a pool. Remove any "
+                "request for it, and accept a new address with --renumber"
+            )
+        if requested:
             return f"requests {requested}, which is in no pool or is taken. Add it, or remove the request"
         if self.may_renumber or any(address in self.node_addresses for address in status_addresses(service)):
             return ""
@@ -1520,11 +1669,15 @@ def take_over(invocation: Invocation) -> int:
     """Runs the command, and returns its exit status. Raises PluginError."""
     options, cluster = _parse_take_over(invocation), Cluster(Reader(invocation))
     settings = _read_config_map(invocation, "weaveipam-services", "confirm that Services are enabled")
-    addresses = {entry["address"] for node in cluster.nodes for entry in node["status"].get("addresses", ())}
+    addresses = cluster.node_addresses
     pod = choose_pod(invocation).name
     check = AnnouncementCheck(invocation, pod)
     planner = TakeOverPlanner(
-        _read_service_pools(invocation, pod), served_classes(settings), addresses, options.renumber
+        _read_service_pools(invocation, pod),
+        served_classes(settings),
+        addresses,
+        options.renumber,
+        cluster.control_plane_addresses,
     )
     services = [
         it for it in list_objects(invocation, "/api/v1/services") if it["spec"]["type"] == "LoadBalancer"
@@ -1534,7 +1687,7 @@ def take_over(invocation: Invocation) -> int:
     if not obstacles:  # otherwise the prediction would repeat them for each Service
         obstacles += check.find_obstacles(steps, services, addresses)
     for step in steps:
-        line = f"{qualified_name(step.service)} {step.text}"
+        line = printable(f"{qualified_name(step.service)} {step.text}")
         if step.is_blocked:
             obstacles.append(line)
         else:
@@ -1546,7 +1699,7 @@ def take_over(invocation: Invocation) -> int:
             )
     obstacles += _find_cluster_obstacles(invocation, cluster)
     if obstacles:
-        raise PluginError("\n- ".join(["nothing was changed, because:", *obstacles]))
+        raise PluginError("\n- ".join(["nothing was changed, because:", *map(printable, obstacles)]))
     if options.dry_run:
         note("this was a dry run, so nothing was changed")
         return 0
@@ -1919,7 +2072,8 @@ def run(invocation: Invocation) -> int:
     if os.isatty(0) and "-" not in command:
         # A terminal would alter redirected output, and a pager needs the keyboard.
         flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
-    return os.execvp("kubectl", invocation.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
+    kubectl = invocation.in_pod(pod.name, *command, flags=flags)
+    return os.execvp(kubectl[0], kubectl)  # noqa: S606 - kubectl on PATH
 
 
 def main() -> int:
@@ -1941,7 +2095,9 @@ def main() -> int:
         note(str(error))
         return error.status
     except OSError as error:
-        note(f"{error.filename or 'kubectl'}: {error.strerror}")
+        name = error.filename or "kubectl"
+        is_missing = name == "kubectl" and isinstance(error, FileNotFoundError)
+        note(f"{name}: {error.strerror}" + (". Put kubectl on your PATH" if is_missing else ""))
         return EXIT_FAILED
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED

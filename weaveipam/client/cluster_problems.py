@@ -265,8 +265,10 @@ def _full_pools(
             f"see `weaveipam pool change {name} --help`. For a Multus network, widen the range in its NAD."
         )
         if pool["unreachable"]:
-            remedy = "Bring those members back (see no-answer), or add a range to the pool."
             cause += f", and {pool['unreachable']} belong to unreachable members"
+        # The controller knows all addresses of Services, so it reports exhaustion only if none is free.
+        if pool["unreachable"] and not services:
+            remedy = "Add a range to the pool or, if those members have free addresses, bring them back."
         if services:
             cause += f". These Services are waiting for an address: {short_names(services)}"
         nodes = tuple(node["name"] for node in pool["nodes"])

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 from dataclasses import dataclass, field
+from itertools import islice
 
 EXIT_FAILED, EXIT_USAGE, EXIT_UNREACHABLE, EXIT_INTERRUPTED = 1, 2, 3, 130
 KUBECTL_OPTIONS = frozenset(
@@ -85,7 +87,7 @@ class Invocation:
 
     def kubectl(self, *arguments: str) -> list[str]:
         """Returns a kubectl command line with the user's global options."""
-        return ["kubectl", f"--namespace={self.namespace}", *self.kubectl_options, *arguments]
+        return [*_find_kubectl(), f"--namespace={self.namespace}", *self.kubectl_options, *arguments]
 
     def in_pod(self, pod: str, *command: str, flags: tuple[str, ...] = ()) -> list[str]:
         """Returns the kubectl command line that runs `command` in the daemon container of a pod."""
@@ -95,6 +97,12 @@ class Invocation:
         """Returns the weaveipam command line, with `-` in place of the file name in `words[word]`."""
         at = self.positions[word]
         return [*PROGRAM, *self.arguments[:at], "-", *self.arguments[at + 1 :]]
+
+
+def _find_kubectl() -> list[str]:
+    """Returns the command for kubectl. Some distributions start plugins without having it on the PATH."""
+    program = next(filter(shutil.which, ("kubectl", "microk8s", "k0s", "k3s")), "kubectl")
+    return [program] if program == "kubectl" else [program, "kubectl"]
 
 
 def parse(arguments: list[str]) -> Invocation:
@@ -117,6 +125,8 @@ def parse(arguments: list[str]) -> Invocation:
             if not value:
                 raise PluginError(f"{argument.rstrip('=')} needs a value", EXIT_USAGE)
             invocation.set_option(name, value)
+        elif is_for_command:
+            invocation.arguments += [name, *islice(rest, 1)] if value is None else [f"{name}={value}"]
         elif argument in OPTIONS_WITH_VALUE:
             invocation.arguments += [argument, next(rest, "")]
         elif argument == "--":
@@ -153,6 +163,11 @@ def capture(
     )
 
 
+def printable(text: str) -> str:
+    """Escapes control characters, so that text from a cluster's objects cannot control the terminal."""
+    return "".join(it if it.isprintable() else it.encode("unicode_escape").decode() for it in text)
+
+
 def note(text: str) -> None:
     """Prints a message of the plugin to standard error."""
-    print(f"kubectl weaveipam: {text}", file=sys.stderr, flush=True)
+    print(*map(printable, f"kubectl weaveipam: {text}".split("\n")), sep="\n", file=sys.stderr, flush=True)

@@ -84,7 +84,8 @@ def run(invocation: Invocation) -> int:
     if os.isatty(0) and "-" not in command:
         # A terminal would alter redirected output, and a pager needs the keyboard.
         flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
-    return os.execvp("kubectl", invocation.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
+    kubectl = invocation.in_pod(pod.name, *command, flags=flags)
+    return os.execvp(kubectl[0], kubectl)  # noqa: S606 - kubectl on PATH
 
 
 def main() -> int:
@@ -106,7 +107,9 @@ def main() -> int:
         note(str(error))
         return error.status
     except OSError as error:
-        note(f"{error.filename or 'kubectl'}: {error.strerror}")
+        name = error.filename or "kubectl"
+        is_missing = name == "kubectl" and isinstance(error, FileNotFoundError)
+        note(f"{name}: {error.strerror}" + (". Put kubectl on your PATH" if is_missing else ""))
         return EXIT_FAILED
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED

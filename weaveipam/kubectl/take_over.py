@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 
 from weaveipam.kube.service_classes import served_classes
 from weaveipam.kube.service_finalizers import leftover_finalizers
-from weaveipam.kubectl.invocation import PROGRAM, Invocation, PluginError, note
+from weaveipam.kubectl.invocation import PROGRAM, Invocation, PluginError, note, printable
 from weaveipam.kubectl.objects import list_objects, qualified_name, read_json
 from weaveipam.kubectl.pods import choose_pod
 from weaveipam.kubectl.preflight.cluster import Cluster
@@ -31,11 +31,15 @@ def take_over(invocation: Invocation) -> int:
     """Runs the command, and returns its exit status. Raises PluginError."""
     options, cluster = _parse_take_over(invocation), Cluster(Reader(invocation))
     settings = _read_config_map(invocation, "weaveipam-services", "confirm that Services are enabled")
-    addresses = {entry["address"] for node in cluster.nodes for entry in node["status"].get("addresses", ())}
+    addresses = cluster.node_addresses
     pod = choose_pod(invocation).name
     check = AnnouncementCheck(invocation, pod)
     planner = TakeOverPlanner(
-        _read_service_pools(invocation, pod), served_classes(settings), addresses, options.renumber
+        _read_service_pools(invocation, pod),
+        served_classes(settings),
+        addresses,
+        options.renumber,
+        cluster.control_plane_addresses,
     )
     services = [
         it for it in list_objects(invocation, "/api/v1/services") if it["spec"]["type"] == "LoadBalancer"
@@ -45,7 +49,7 @@ def take_over(invocation: Invocation) -> int:
     if not obstacles:  # otherwise the prediction would repeat them for each Service
         obstacles += check.find_obstacles(steps, services, addresses)
     for step in steps:
-        line = f"{qualified_name(step.service)} {step.text}"
+        line = printable(f"{qualified_name(step.service)} {step.text}")
         if step.is_blocked:
             obstacles.append(line)
         else:
@@ -57,7 +61,7 @@ def take_over(invocation: Invocation) -> int:
             )
     obstacles += _find_cluster_obstacles(invocation, cluster)
     if obstacles:
-        raise PluginError("\n- ".join(["nothing was changed, because:", *obstacles]))
+        raise PluginError("\n- ".join(["nothing was changed, because:", *map(printable, obstacles)]))
     if options.dry_run:
         note("this was a dry run, so nothing was changed")
         return 0

@@ -43,6 +43,7 @@ class TakeOverPlanner(NamedTuple):
     classes: Collection[str]
     node_addresses: Collection[str]
     may_renumber: bool
+    control_plane_addresses: Collection[str] = ()
 
     def plan(self, service: Object) -> ServiceStep:
         """Returns the step for a Service."""
@@ -70,7 +71,14 @@ class TakeOverPlanner(NamedTuple):
     def _find_obstacle(self, service: Object, shown: str) -> str:
         # The controller would already have replaced the status if it could fulfil the request.
         requests = {service["spec"].get("loadBalancerIP", ""), *_annotation_values(service, _REQUEST_KEY)}
-        if requested := ", ".join(sorted(requests - _NO_REQUEST)):
+        requested = ", ".join(sorted(requests - _NO_REQUEST))
+        shared = [address for address in status_addresses(service) if address in self.control_plane_addresses]
+        if shared and (requested or not self.may_renumber):
+            return (
+                f"shares the control plane's address {shared[0]}, which must not be in a pool. Remove any "
+                "request for it, and accept a new address with --renumber"
+            )
+        if requested:
             return f"requests {requested}, which is in no pool or is taken. Add it, or remove the request"
         if self.may_renumber or any(address in self.node_addresses for address in status_addresses(service)):
             return ""

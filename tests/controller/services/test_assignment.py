@@ -525,6 +525,8 @@ def test_the_family_without_a_static_ip() -> None:
         ({"externalIPs": ["10.1.0.200", "10.2.0.1", "10.9.9.9"]}, []),
         ({"kube-vip.io/serviceInterface": "eth1"}, ["AnnotationIgnored"]),
         ({"projectcalico.org/loadBalancerIPs": '["10.1.0.5"]'}, ["AnnotationIgnored"]),
+        ({"weaveipam.io/pool": "lan"}, ["AnnotationIgnored"]),
+        ({"weaveipam.io/fence": "1"}, []),
         ({KUBE_VIP: DHCP}, ["AnnotationIgnored"]),
         ({CILIUM: "10.1.0.5", "addresses": "10.1.0.6"}, ["AnnotationIgnored"]),
         ({"kube-vip.io/egress": "false", "kube-vip.io/vipHost": "a", KUBE_VIP: "10.1.0.5"}, []),

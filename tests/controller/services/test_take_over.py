@@ -14,6 +14,7 @@ from support.kubernetes_page import ROOT, sections
 from support.plugin_user import plugin_user
 from weaveipam.kube.client import NODES, Object
 from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, SERVICES
+from weaveipam.kubectl.invocation import note
 from weaveipam.kubectl.take_over_plan import KUBE_VIP_CLASS, TakeOverPlanner
 
 NODE, CLEANUP = "198.51.100.1", "service.kubernetes.io/load-balancer-cleanup"
@@ -45,6 +46,19 @@ def test_a_service_that_would_go_down_blocks_the_command(item: Object, why: str)
     step = PLANNER.plan(item)
     assert step.is_blocked
     assert why in step.text
+
+
+def test_the_control_planes_address_is_not_recommended_for_a_pool() -> None:
+    """A Service on the virtual IP of the API server is told to move, and does so with `--renumber`."""
+    planner, item = PLANNER._replace(control_plane_addresses={"203.0.113.1"}), service("web", "203.0.113.1")
+    assert "must not be in a pool" in planner.plan(item).text
+    assert planner._replace(may_renumber=True).plan(item).renumbers
+
+
+def test_control_characters_are_escaped(capsys: pytest.CaptureFixture[str]) -> None:
+    """A tenant's request cannot control the administrator's terminal."""
+    note(PLANNER.plan(service("web", NODE, loadBalancerIP="\x1b[2J")).text)
+    assert r"requests \x1b[2J" in capsys.readouterr().err
 
 
 def test_services_that_compete_for_addresses() -> None:

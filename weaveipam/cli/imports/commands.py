@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,8 +27,18 @@ FILE_MIB_MAX = 256
 """The size limit for the file of another IPAM. Weave Net needs a few hundred bytes per address."""
 LIST_MIB_DEFAULT = 64
 """The default size limit for a list of addresses, whose short lines need far more memory than disk space."""
+METALLB_MIB_DEFAULT = 4
+"""The default size limit for MetalLB's objects. Parsing takes 15 times as much, beside the daemon."""
 FILES_MAX = 1 << 20
 """The maximum number of files in a directory. host-local writes one file for each address on the host."""
+_max_size = functools.partial(
+    click.option,
+    "--max-size",
+    metavar="MIB",
+    type=click.IntRange(min=1),
+    show_default=True,
+    help="The size limit of the file, in MiB. A larger file needs more memory.",
+)
 
 _cni_network = functools.partial(click.option, "--cni-network", metavar="NAME")
 _ifname = functools.partial(
@@ -120,14 +131,7 @@ def from_weave(*, file: Any, **options: Any) -> None:
 @imports.command("addresses")
 @click.argument("file", metavar="FILE", type=click.File("rb"))
 @_options
-@click.option(
-    "--max-size",
-    metavar="MIB",
-    type=click.IntRange(min=1),
-    default=LIST_MIB_DEFAULT,
-    show_default=True,
-    help="The size limit of the file, in MiB. A larger file needs more memory.",
-)
+@_max_size(default=LIST_MIB_DEFAULT)
 def from_addresses(*, file: Any, max_size: int, **options: Any) -> None:
     """
     Import a list of addresses from a text, CSV or JSON file.
@@ -238,7 +242,8 @@ def from_whereabouts(
     "addresses to no interface.",
 )
 @click.option("--wait", is_flag=True, help="Wait until weaveipam announces the addresses of all Services.")
-def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: bool) -> None:
+@_max_size(default=METALLB_MIB_DEFAULT)
+def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: bool, max_size: int) -> None:
     """
     Import MetalLB's address pools as pools for Services.
 
@@ -251,7 +256,8 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: b
     The command also shows which node will announce each address, and exits with 1 if none will.
     """
     with _with_advice("metallb"):
-        objects = _load_objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS))
+        advice = "list only the Services of type LoadBalancer, or raise the limit with --max-size"
+        objects = _load_objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS), max_size, advice)
         if not files:
             with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _load_objects((), {"Service": ("v1",)})
@@ -260,15 +266,23 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: b
     create_pools(conversion, dry_run=dry_run, wait=wait and not dry_run)
 
 
-def _load_objects(files: Sequence[Any], api_versions: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
+def _load_objects(
+    files: Sequence[Any],
+    api_versions: Mapping[str, Sequence[str]],
+    max_size_mib: int = FILE_MIB_MAX,
+    *advice: str,
+    **more: Any,
+) -> list[Any]:
     """
     Reads Kubernetes objects from the files, or from the API server if there are no files.
 
-    `api_versions` and `more` are passed to `from_server`.
+    `api_versions` and `more` are passed to `from_server`, and the others to `_read_all`.
     """
     from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
-    return from_files(files, _read_all) if files else from_server(api_versions, **more)
+    if not files:
+        return from_server(api_versions, **more)
+    return from_files(files, lambda file: _read_all(file, max_size_mib, *advice))
 
 
 @contextmanager
@@ -317,12 +331,16 @@ def _read_all(file: Any, max_size_mib: int = FILE_MIB_MAX, *advice: str) -> byte
     Raises:
         Failure: the file is unreadable, or larger than the limit. The latter error includes `advice`.
     """
+    too_large = Failure(f"{file.name} is larger than the limit of {max_size_mib} MiB", *advice)
+    with suppress(OSError):  # a pipe has no size
+        if os.fstat(file.fileno()).st_size > max_size_mib << 20:
+            raise too_large
     content = bytearray()
     try:
         while piece := file.read(1 << 20):
             content += piece
             if len(content) > max_size_mib << 20:
-                raise Failure(f"{file.name} is larger than the limit of {max_size_mib} MiB", *advice)
+                raise too_large
             if len(piece) < 1 << 20:
                 break  # another read from a terminal would wait for a second Ctrl-D
     except OSError as error:

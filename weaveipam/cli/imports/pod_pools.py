@@ -563,9 +563,12 @@ def _find_conflict(pool: Pool, source_pool: SourcePool) -> str:
     if overlap == (source_pool.range,):
         return ""
     present = ", ".join(format_ranges(source_pool.family, overlap))
+    missing = format_ranges(source_pool.family, subtract((source_pool.range,), overlap))
+    options = " ".join(f"--range {text}" for text in (*pool["ranges"], *missing))
     return (
         f"pool {name} has a part of these addresses: {present}. "
-        f"Give it all of them with weaveipam pool change {name} --range, and import again"
+        f"Add the others, and import again: weaveipam pool change {name} {options} (repeat the ranges' "
+        "options, such as --gateway)"
     )
 
 

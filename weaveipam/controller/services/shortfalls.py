@@ -10,13 +10,28 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from weaveipam.controller.services.assignment import ClusterState, ServicePlan, advise_move
-from weaveipam.controller.services.service import ADDRESSES, IGNORED, Service, parse_ips
+from weaveipam.controller.services.fencing import FENCE
+from weaveipam.controller.services.service import (
+    ADDRESSES,
+    ALLOCATED_FOR,
+    IGNORED,
+    MANAGED,
+    POOLS,
+    RE_EVALUATE,
+    SHARING,
+    Service,
+    parse_ips,
+)
+from weaveipam.core.protocol.wording import nearest
 from weaveipam.kube.events import MESSAGE_MAX, Event
 from weaveipam.kube.objects import Condition
 from weaveipam.kube.service_finalizers import leftover_finalizers, removal_command
-from weaveipam.kube.service_status import DEGRADED, RESERVED_BY_LINK
+from weaveipam.kube.service_status import ANNOTATION, DEGRADED, RESERVED_BY_LINK
 
 _IGNORED = "AnnotationIgnored"
+_READ = [key.partition("/")[2] for key in (ADDRESSES[0], POOLS, SHARING[0], RE_EVALUATE[0])]
+"""The names of our annotations that users set on a Service."""
+_WRITTEN = {ALLOCATED_FOR, ANNOTATION, FENCE, MANAGED}
 
 
 def add_to_plan(service: Service, plan: ServicePlan, state: ClusterState) -> bool:
@@ -81,6 +96,12 @@ def _ignored_annotations(service: Service) -> Iterator[Event]:
     for key, advice in IGNORED.items():
         if service.annotations.get(key, "").strip().lower() not in {"", "false"}:
             yield Event(_IGNORED, f"weaveipam ignores the annotation {key}. {advice}")
+    for key in sorted(service.annotations):
+        prefix, _, name = key.partition("/")
+        if prefix == "weaveipam.io" and key not in _WRITTEN and name not in _READ:
+            match = nearest(name, _READ)
+            advice = f"Did you mean {prefix}/{match}?" if match else f"It reads only {', '.join(_READ)}"
+            yield Event(_IGNORED, f"weaveipam does not know the annotation {key}. {advice}")
 
 
 def _unused_annotations(service: Service, plan: ServicePlan) -> Iterator[Event]:

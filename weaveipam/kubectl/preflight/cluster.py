@@ -12,7 +12,14 @@ from typing import NamedTuple, Union
 
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.kubectl.preflight.presets import PRESET_CIDRS
-from weaveipam.kubectl.preflight.reader import Object, Reader, container_flags, parse_flags, scalar_in
+from weaveipam.kubectl.preflight.reader import (
+    Object,
+    Reader,
+    container_flags,
+    is_true,
+    parse_flags,
+    scalar_in,
+)
 
 Cidr = Union[IPv4Network, IPv6Network]
 
@@ -31,6 +38,9 @@ POD_NETWORKS = {
     "Flannel": "kube-flannel",
     "Weave Net": "weave-kube",
     "OVN-Kubernetes": "ovnkube-node",
+    "Kube-OVN": "kube-ovn-cni",
+    "Antrea": "antrea-agent",
+    "kindnet": "kindnet",
 }
 """A word in the DaemonSet of each pod network. Canal comes first, because it contains two of the others."""
 UNRECOGNIZED = "an unrecognized product"
@@ -96,20 +106,36 @@ class Cluster:
         return ",".join(self._server_flags.get(name, ()))
 
     @cached_property
+    def _daemon_sets(self) -> list[Object]:
+        """The DaemonSets, except those that were stopped, such as with a selector that matches no node."""
+        return [item for item in self.reader.items("daemonsets", "--all-namespaces") if self._has_nodes(item)]
+
+    def _has_nodes(self, daemon_set: Object) -> bool:
+        status, spec = daemon_set["status"], daemon_set["spec"]["template"]["spec"]
+        if status.get("currentNumberScheduled") or not self.nodes:
+            return True
+        selector = spec.get("nodeSelector", {}).items() - {("kubernetes.io/os", "linux")}
+        return any(selector <= node["metadata"].get("labels", {}).items() for node in self.nodes)
+
+    @cached_property
     def _workloads(self) -> list[tuple[str, Object]]:
-        """The names and pod specs of all DaemonSets, and of the static pods on one control plane node."""
+        """The names and pod specs of the DaemonSets, and of the static pods on one control plane node."""
         on_node = [f"--field-selector=spec.nodeName={node['metadata']['name']}" for node in self.nodes[:1]]
-        daemon_sets = self.reader.items("daemonsets", "--all-namespaces")
-        return [(item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in daemon_sets] + [
+        return [
+            (item["metadata"]["name"], item["spec"]["template"]["spec"]) for item in self._daemon_sets
+        ] + [
             ("", pod["spec"])
             for pod in self.reader.items("pods", *on_node)
             if "kubernetes.io/config.mirror" in pod["metadata"].get("annotations", {})
         ]
 
-    def runs(self, word: str) -> bool:
-        """Returns whether a word is in the name of a DaemonSet, or of a system container or its image."""
+    def runs(self, *words: str) -> bool:
+        """Returns whether the names of a system container, its image and its DaemonSet have all the words."""
         return any(
-            re.search(rf"\b{word}\b", f"{name} {container['name']} {container.get('image')}")
+            all(
+                re.search(rf"\b{it}\b", f"{name} {container['name']} {container.get('image')}")
+                for it in words
+            )
             for name, spec in self._workloads
             for container in spec["containers"]
         )
@@ -149,6 +175,8 @@ class Cluster:
         for name, word in POD_NETWORKS.items():
             if self.runs(word):
                 return name
+        if self.runs("kube-router") and is_true(self.flag("kube-router", "run-router") or "true"):
+            return "kube-router"
         if self.has_built_in_flannel:
             return "Flannel"
         # A kubelet becomes ready only when the node has a CNI configuration.
@@ -188,7 +216,7 @@ class Cluster:
             flags.get("proxy-mode") or "iptables",
             parse_cidrs(flags.get("cluster-cidr", "")),
             flags.get("detect-local-mode") or "ClusterCIDR",
-            flags.get("ipvs-strict-arp") == "true",
+            is_true(flags.get("ipvs-strict-arp", "")),
         )
 
     def _read_proxy_flags(self) -> dict[str, str] | None:
@@ -203,7 +231,7 @@ class Cluster:
             for name in names:
                 if document := self.reader.config_map(name).get(file):
                     return {flag: scalar_in(document, key) for flag, key in _PROXY_KEYS.items()}
-        if self.distribution != "k3s" or self.server_flag("disable-kube-proxy") == "true":
+        if self.distribution != "k3s" or is_true(self.server_flag("disable-kube-proxy")):
             return None
         # An argument for the embedded kube-proxy that has dashes of its own looks like a flag of the server.
         flags = {flag: self.server_flag(flag) for flag in _PROXY_KEYS}
@@ -216,7 +244,46 @@ class Cluster:
     @cached_property
     def cilium_config(self) -> dict[str, str]:
         """The settings of Cilium."""
-        return self.reader.config_map("cilium-config") if self.pod_network == "Cilium" else {}
+        for item in self._daemon_sets:
+            if any(it["name"] == "cilium-agent" for it in item["spec"]["template"]["spec"]["containers"]):
+                return self.reader.config_map("cilium-config", f"--namespace={item['metadata']['namespace']}")
+        return {}
+
+    @cached_property
+    def node_addresses(self) -> dict[str, str]:
+        """The name of the Node that has each IP address or host name."""
+        return {
+            entry["address"]: node["metadata"]["name"]
+            for node in self.nodes
+            for entry in node["status"].get("addresses", ())
+        }
+
+    @cached_property
+    def node_subnets(self) -> list[Cidr]:
+        """The subnets that Calico has detected. Other node addresses are assumed to be in a /24 or /64."""
+        notes = (node["metadata"].get("annotations", {}) for node in self.nodes)
+        known = parse_cidrs(
+            ",".join(it.get(f"projectcalico.org/IPv{n}Address", "") for it in notes for n in "46")
+        )
+        hosts = parse_cidrs(",".join(self.node_addresses))
+        others = (host for host in hosts if not any(host[0] in subnet for subnet in known))
+        return [*known, *dict.fromkeys(it.supernet(new_prefix={4: 24, 6: 64}[it.version]) for it in others)]
+
+    @cached_property
+    def control_plane_addresses(self) -> set[str]:
+        """The virtual IPs of the API server, as far as kube-vip or kubeadm shows them."""
+        found = {scalar_in(self._kubeadm_config, "controlPlaneEndpoint").partition(":")[0]}
+        for settings in self._kube_vip_settings():
+            if is_true(settings.get("cp_enable") or settings.get("controlplane", "")):
+                found.update(
+                    it for key in ("address", "vip_address", "vip") for it in settings.get(key, "").split(",")
+                )
+        return found - {"", *self.node_addresses}
+
+    def _kube_vip_settings(self) -> Iterator[dict[str, str]]:
+        """Yields the flags and the environment variables of each kube-vip container."""
+        for found, _ in self._containers("kube-vip"):
+            yield container_flags(found) | {it["name"]: it.get("value", "") for it in found.get("env", ())}
 
     @cached_property
     def has_service_pools(self) -> bool:
@@ -240,13 +307,16 @@ class Cluster:
     def load_balancers(self) -> list[str]:
         """The names of the other products that serve LoadBalancer Services."""
         is_bundled = self.distribution == "k3s" and "servicelb" not in self.server_flag("disable")
-        kube_vip = [entry for found, _ in self._containers("kube-vip") for entry in found.get("env", ())]
-        has_lb_ipam = self.pod_network == "Cilium" and self.cilium_config.get("enable-lb-ipam") != "false"
+        kube_vip = (it.get("svc_enable") or it.get("services", "") for it in self._kube_vip_settings())
+        has_lb_ipam = self.pod_network == "Cilium" and is_true(
+            self.cilium_config.get("enable-lb-ipam", "true")
+        )
         products = {
-            "MetalLB": self.runs("metallb"),
+            # FRR-K8s is in MetalLB's registry too, but has no speaker.
+            "MetalLB": self.runs("metallb", "speaker") or bool(self.metallb_controller),
             "PureLB": self.runs("lbnodeagent"),
-            "kube-vip": {"name": "svc_enable", "value": "true"} in kube_vip,
-            "ServiceLB": is_bundled or self.server_flag("enable-servicelb") == "true" or self.runs("svclb"),
+            "kube-vip": any(map(is_true, kube_vip)),
+            "ServiceLB": is_bundled or is_true(self.server_flag("enable-servicelb")) or self.runs("svclb"),
             "Cilium's LB-IPAM": has_lb_ipam
             and bool(self.reader.items("ciliumloadbalancerippools.cilium.io")),
         }

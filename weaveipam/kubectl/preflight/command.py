@@ -8,7 +8,7 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network, summarize_address_range
 
 from weaveipam.kubectl.invocation import Invocation
 from weaveipam.kubectl.preflight.cluster import Cidr, Cluster, join_cidrs
@@ -29,7 +29,7 @@ def preflight(invocation: Invocation) -> int:
     at = invocation.positions[0]
     options = _parse_arguments([*invocation.arguments[:at], *invocation.arguments[at + 1 :]])
     cluster = Cluster(Reader(invocation))
-    plan = make_plan(cluster, options.features, options.pod_cidr)
+    plan = make_plan(cluster, options.features, options.pod_cidr, options.service_range)
     if not options.image and not cluster.installation and plan.has_command:
         plan.notes.append("Unless the chart refers to your image or the nodes already have it, add --image.")
     print(*_report(cluster, plan), "", sep="\n", file=sys.stderr)
@@ -54,11 +54,20 @@ def _parse_arguments(arguments: list[str]) -> argparse.Namespace:
     add("--chart", default="deploy/helm/weaveipam", help="the chart to install (default: %(default)s)")
     add("--pod-cidr", type=_strict_cidrs, default=[], metavar="CIDR[,CIDR]", help="instead of the cluster's")
     add(
+        "--service-range",
+        type=_service_ranges,
+        default={},
+        metavar="RANGE[,RANGE]",
+        help="the addresses of a layer2 pool, such as 192.0.2.200-192.0.2.219",
+    )
+    add(
         "-o", "--output", choices=("command", "values"), help="print a command (the default) or a values file"
     )
     options = parser.parse_intermixed_args(arguments)
     if options.pod_cidr and "pod-network" not in options.features:
         parser.error("--pod-cidr needs the feature pod-network")
+    if options.service_range and "services" not in options.features:
+        parser.error("--service-range needs the feature services")
     return options
 
 
@@ -77,6 +86,20 @@ def _strict_cidrs(text: str) -> list[Cidr]:
     if any(cidr.num_addresses == 1 for cidr in cidrs):
         raise argparse.ArgumentTypeError(f"{text} has a single address. Write a CIDR, such as 10.244.0.0/16")
     return cidrs
+
+
+def _service_ranges(text: str) -> dict[str, list[Cidr]]:
+    ranges: dict[str, list[Cidr]] = {}
+    for part in text.replace(" ", "").split(","):
+        first, dash, last = part.partition("-")
+        try:
+            ends = (
+                (ip_address(first), ip_address(last)) if dash else (ip_network(part)[0], ip_network(part)[-1])
+            )
+            ranges[part] = list(summarize_address_range(*ends))
+        except (ValueError, TypeError) as error:
+            raise argparse.ArgumentTypeError(f"{error}. Write a CIDR, or FIRST-LAST") from None
+    return ranges
 
 
 def _report(cluster: Cluster, plan: Plan) -> Iterator[str]:
@@ -117,13 +140,14 @@ def _helm_command(
     else:
         yield f"helm install {shlex.join(words)}"
     for name, value in values.items():
-        if isinstance(value, list):
+        option = {"image.tag": "--set-string", "services.pools": "--set-json"}.get(name, "--set")
+        if isinstance(value, list) and option == "--set":
             text = "{" + ",".join(value) + "}"
         elif isinstance(value, str):
             text = re.sub(r"[\\,{]", r"\\\g<0>", value)
         else:
             text = json.dumps(value)
-        yield shlex.join(["--set-string" if name == "image.tag" else "--set", f"{name}={text}"])
+        yield shlex.join([option, f"{name}={text}"])
 
 
 def _values_file(values: dict[str, object]) -> Iterator[str]:

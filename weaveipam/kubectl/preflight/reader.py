@@ -43,9 +43,9 @@ class Reader:
         """Returns the objects of a kind. It handles errors like `get`."""
         return list(self.get(kind, *options).get("items", ()))
 
-    def config_map(self, name: str) -> dict[str, str]:
+    def config_map(self, name: str, *options: str) -> dict[str, str]:
         """Returns the data of a ConfigMap. It handles errors like `get`."""
-        return dict(self.get(f"configmap/{name}").get("data", {}))
+        return dict(self.get(f"configmap/{name}", *options).get("data", {}))
 
 
 def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
@@ -64,6 +64,11 @@ def container_flags(container: Object) -> dict[str, str]:
     """Returns the last value of each flag of a container, even if a shell starts its program."""
     words = " ".join([*container.get("command", ()), *container.get("args", ())]).split()
     return {name: values[-1] for name, values in parse_flags(words).items()}
+
+
+def is_true(text: str) -> bool:
+    """Returns whether Go's flags or YAML 1.1 read a value as true."""
+    return text.lower() in {"true", "t", "1", "yes", "y", "on"}
 
 
 def scalar_in(document: str, key: str) -> str:

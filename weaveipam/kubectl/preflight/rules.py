@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from weaveipam.config.cluster_facts import NO_POD_CIDR, NO_STRICT_ARP, how_to_configure_proxy
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
+from weaveipam.kubectl.preflight.reader import is_true
 
 FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
 """The section of the Helm values for each feature."""
@@ -29,6 +30,8 @@ class Plan:
     features: list[str]
     pod_cidrs: list[Cidr]
     """The CIDRs of a new pod network: the user's choice, or else that of `_choose_pod_cidrs`."""
+    service_ranges: dict[str, list[Cidr]]
+    """The ranges of a new pool for Services, each with the CIDRs that it consists of."""
     values: dict[str, object] = field(default_factory=dict)
     """The Helm values, by dotted name."""
     changes: list[str] = field(default_factory=list)
@@ -69,8 +72,10 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
     if cluster.pod_network == UNRECOGNIZED:
         plan.changes.append(
             "Some nodes already have a CNI configuration. If it is from a pod network that you use, omit the "
-            "feature pod-network. Otherwise remove it from /etc/cni/net.d, unless it is weaveipam's."
+            "feature pod-network. Otherwise remove it from /etc/cni/net.d, unless it is weaveipam's. To get "
+            "the command regardless, specify --pod-cidr."
         )
+        plan.has_command &= bool(plan.pod_cidrs)
     elif cluster.pod_network:
         plan.pod_cidrs = []
         plan.refuse(
@@ -91,19 +96,42 @@ def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
     plan.values["podNetwork.ranges"] = [str(cidr) for cidr in plan.pod_cidrs]
 
 
-def _avoid_overlaps(cluster: Cluster, plan: Plan) -> None:
+def _find_overlap(cluster: Cluster, cidrs: list[Cidr], pod_cidrs: list[Cidr]) -> str:
+    """Describes the first thing in the cluster that uses some of these addresses, or returns nothing."""
     used = {cidr: f"the Service CIDR {cidr}" for cidr in cluster.service_cidrs}
-    for node in cluster.nodes:
-        for entry in node["status"].get("addresses", ()):
-            owner = f"the address {entry['address']} of node {node['metadata']['name']}"
-            used |= dict.fromkeys(parse_cidrs(entry["address"]), owner)
+    used |= {cidr: f"the pod CIDR {cidr}" for cidr in pod_cidrs}
+    for address, name in cluster.node_addresses.items():
+        used |= dict.fromkeys(parse_cidrs(address), f"the address {address} of node {name}")
+    for address in sorted(cluster.control_plane_addresses):
+        used |= dict.fromkeys(parse_cidrs(address), f"the control plane's address {address}")
+    return next((user for cidr, user in used.items() for it in cidrs if cidr[0] in it or it[0] in cidr), "")
+
+
+def _avoid_overlaps(cluster: Cluster, plan: Plan) -> None:
     for pods in plan.pod_cidrs:
-        if users := [user for cidr, user in used.items() if cidr[0] in pods or pods[0] in cidr]:
-            plan.refuse(f"The pod CIDR {pods} overlaps {users[0]}. Choose another one with --pod-cidr.")
+        if user := _find_overlap(cluster, [pods], []):
+            plan.refuse(f"The pod CIDR {pods} overlaps {user}. Choose another one with --pod-cidr.")
+
+
+def _add_service_pool(cluster: Cluster, plan: Plan) -> None:
+    if not plan.service_ranges:
+        return
+    if cluster.has_service_pools:
+        plan.refuse('--service-range is only for the first pool. See "Configure a pool" in the manual.')
+    subnets = cluster.node_subnets
+    for text, cidrs in plan.service_ranges.items():
+        if user := _find_overlap(cluster, cidrs, plan.pod_cidrs or cluster.pod_cidrs):
+            plan.refuse(f"The range {text} overlaps {user}. Choose unused addresses with --service-range.")
+        elif subnets and not any(cidrs[0][0] in it and cidrs[-1][-1] in it for it in subnets):
+            plan.notes.append(
+                f"The range {text} is in no known subnet of the nodes, which seem to be in "
+                f"{join_cidrs(subnets[:3])}. Clients reach it only if its subnet is on the nodes' segment."
+            )
+    plan.values["services.pools"] = [{"name": "lan", "ranges": [*plan.service_ranges], "services": "layer2"}]
 
 
 def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
-    if cluster.distribution == "k3s" and cluster.server_flag("disable-network-policy") != "true":
+    if cluster.distribution == "k3s" and not is_true(cluster.server_flag("disable-network-policy")):
         plan.changes.append(
             "K3s runs its own policy controller. Start its servers with --disable-network-policy."
         )
@@ -133,7 +161,8 @@ def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
 
 
 def _find_proxy(cluster: Cluster, plan: Plan) -> None:
-    if cluster.cilium_config.get("kube-proxy-replacement") in {"true", "strict"}:
+    replacement = cluster.cilium_config.get("kube-proxy-replacement", "")
+    if is_true(replacement) or replacement == "strict":
         plan.notes.append(
             "Cilium replaces kube-proxy. Keep node addresses out of your pools, because Cilium can cut such "
             'a node off, and read "Run beside Cilium" in the manual.'
@@ -153,7 +182,7 @@ def _require_strict_arp(cluster: Cluster, plan: Plan) -> None:
 
 def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
     are_all_excluded = 0 < len(cluster.nodes) == len(cluster.excluded_nodes)
-    if are_all_excluded or cluster.flag("speaker", "ignore-exclude-lb") == "true":
+    if are_all_excluded or is_true(cluster.flag("speaker", "ignore-exclude-lb")):
         plan.values["services.announceFromControlPlane"] = True
 
 
@@ -162,6 +191,8 @@ def _name_migrations(cluster: Cluster, plan: Plan) -> None:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
         if name == "PureLB":
             plan.refuse(f"{served} weaveipam would allocate from the same service groups. Follow {guide}")
+        elif plan.service_ranges:
+            plan.refuse(f"{served} Omit --service-range, and follow {guide}")
         elif not cluster.has_service_pools:
             plan.notes.append(
                 f"{served} These values add no pool, so they change no address. Before you create a pool, "
@@ -199,15 +230,18 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),
     (_choose_announcers, {"services"}),
+    (_add_service_pool, {"services"}),
     (_name_migrations, {"services"}),
     (_fit_multus, {"secondary-networks"}),
 )
 """The rules in the order in which they run, each with the features that need it."""
 
 
-def make_plan(cluster: Cluster, features: list[str], pod_cidrs: list[Cidr]) -> Plan:
+def make_plan(
+    cluster: Cluster, features: list[str], pod_cidrs: list[Cidr], service_ranges: dict[str, list[Cidr]]
+) -> Plan:
     """Applies the rules for these features. A pod network that weaveipam already provides stays as it is."""
-    plan, checked = Plan(features, pod_cidrs), set(features)
+    plan, checked = Plan(features, pod_cidrs, service_ranges), set(features)
     _enable_features(cluster, plan)
     if cluster.pod_network == "weaveipam":
         checked.discard("pod-network")

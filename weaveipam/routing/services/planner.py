@@ -46,7 +46,8 @@ _TAKEN_BY_KUBELET = (
     "machine.kubelet.nodeIP.validSubnets without the pool. Then restart the weaveipam pod of this node"
 )
 _LEFT_OVER = (
-    "another program, such as kube-vip, has put it on {device}, so weaveipam cannot fail it over. Once that "
+    "another program, such as kube-vip, has put it on {device}, so weaveipam cannot fail it over. If it must "
+    "stay there, like a provider's floating address, use a pool with services: none. Otherwise, once that "
     "program no longer manages it, run `ip address del {address} dev {device}` on that node"
 )
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
+from itertools import combinations
 from pathlib import Path
 
 from simulations.bench.published import BENCHMARKS_PAGE, SCALE_PAGE, benchmarks_page, scale_page
@@ -46,24 +46,17 @@ def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> Non
     )
 
 
-def test_the_readme_has_the_headline_figures_of_the_page() -> None:
-    """The README's table has the times and ratios at the top of the page, rounded to one or two digits."""
+def test_the_readme_has_the_figures_of_the_page() -> None:
+    """Both figures of each row in the README share a row or a column of one table on the page."""
+
+    def rows_of(text: str) -> list[list[str]]:
+        return [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("|")]
+
     section = (ROOT / "README.md").read_text().partition("## Performance\n")[2].partition("\n## ")[0]
-    headlines = "\n".join(line for line in PAGE.read_text().splitlines() if line.startswith("- "))
-    figure = re.compile(r"(\d[\d.]*)(x| [mµ]?s| addresses)\b")
+    tables = map(rows_of, PAGE.read_text().split("\n\n"))
+    lines = (line for table in tables for line in (*table, *zip(*table, strict=True)))
+    pairs = {pair for line in lines for pair in combinations(line, 2)}
+    shown = {(ours, theirs) for *_, ours, theirs in rows_of(section)[2:]}
 
-    assert figure.findall(headlines)
-    for (shown, shown_unit), (measured, unit) in zip(
-        figure.findall(section), figure.findall(headlines), strict=True
-    ):
-        assert shown_unit == unit
-        assert float(shown) in {float(f"{float(measured):.{digits}g}") for digits in (1, 2)}
-
-
-def test_the_readme_compares_metallb_with_the_rows_of_the_page() -> None:
-    """Each row of the README's comparison is also on the page, with the same figures."""
-    section = (ROOT / "README.md").read_text().partition("## Beside MetalLB\n")[2].partition("\n## ")[0]
-    _heading, _rule, *rows = (line for line in section.splitlines() if line.startswith("|"))
-
-    assert rows
-    assert {*rows} <= {*PAGE.read_text().splitlines()}
+    assert shown
+    assert shown <= pairs

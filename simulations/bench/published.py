@@ -47,7 +47,7 @@ BENCHMARKS_PAGE = Page(
 
 This page shows weaveipam's latency and resource usage, and compares it with host-local, the standard CNI
 plugins, Flannel, keepalived and MetalLB. The programs take turns on one machine, so ratios are more reliable
-than absolute times. For the cost of gossip as a cluster grows, see [Scale](scale.md).
+than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
 It needs root, an idle machine and about 90 minutes. `make bench ARGS="--only podnet"` measures one part.
@@ -317,7 +317,7 @@ SCALE_PAGE = Page(
     introduction="""\
 # Scale
 
-This page shows the bandwidth and convergence time of gossip as a cluster grows.
+This page shows the bandwidth and convergence time of gossip in large clusters.
 For measurements of real daemons, see [Benchmarks](benchmarks.md).
 
 `make bench-scale` runs the daemons' logic in the simulator, in virtual time.

@@ -25,6 +25,11 @@ def hierarchies(mounts: str | None = None) -> list[Path]:
     return [Path(mount_point) for _, mount_point, kind, *_ in fields if kind == "cgroup"]
 
 
+def find_unified() -> Path | None:
+    """Returns the mount point of cgroup v2, also in hybrid mode, or None if the machine has only v1."""
+    return next((it for it in (_UNIFIED, _UNIFIED / "unified") if (it / "cgroup.controllers").exists()), None)
+
+
 def create(group: str) -> None:
     """Creates a cgroup such as `kube-test/node-1` with all controllers, for a kubelet's `cgroupRoot`."""
     for hierarchy in hierarchies():

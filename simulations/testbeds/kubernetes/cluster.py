@@ -186,7 +186,8 @@ class Cluster:
 
     def _start_agents(self, node: Node) -> None:
         node.start_kubelet()
-        node.start_proxy()
+        if self.layout.variant.has_proxy:
+            node.start_proxy()
 
     def wait_registered(self, numbers: Iterable[int], timeout_s: float = 60.0) -> None:
         """

@@ -34,6 +34,8 @@ class Variant(NamedTuple):
     """The kube-proxy mode, `iptables` or `nftables`."""
     is_dual_stack: bool = False
     """Whether nodes and Services also have IPv6 addresses."""
+    has_proxy: bool = True
+    """Whether the nodes run kube-proxy."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,8 @@ def configure_pod_network(user: User, node: Node) -> None:
     user.run(f"kubectl wait --for=condition=Ready node/{node.name} --timeout=4m")
 
 
-def _crd(group: str, version: str, kind: str, plural: str) -> dict[str, Any]:
+def crd(group: str, version: str, kind: str, plural: str, scope: str = "Namespaced") -> dict[str, Any]:
+    """A CRD that accepts any fields."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
@@ -64,16 +65,16 @@ def _crd(group: str, version: str, kind: str, plural: str) -> dict[str, Any]:
         "metadata": {"name": f"{plural}.{group}"},
         "spec": {
             "group": group,
-            "scope": "Namespaced",
+            "scope": scope,
             "names": {"plural": plural, "kind": kind},
             "versions": [{"name": version, "served": True, "storage": True, "schema": schema}],
         },
     }
 
 
-NAD_CRD = _crd("k8s.cni.cncf.io", "v1", "NetworkAttachmentDefinition", "network-attachment-definitions")
+NAD_CRD = crd("k8s.cni.cncf.io", "v1", "NetworkAttachmentDefinition", "network-attachment-definitions")
 WHEREABOUTS_CRDS = [
-    _crd("whereabouts.cni.cncf.io", "v1alpha1", kind, f"{kind.lower()}s")
+    crd("whereabouts.cni.cncf.io", "v1alpha1", kind, f"{kind.lower()}s")
     for kind in ("IPPool", "OverlappingRangeIPReservation", "NodeSlicePool")
 ]
 

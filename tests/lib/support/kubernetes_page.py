@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
+from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.programs import program
 from simulations.testbeds.waiting import wait_until
@@ -184,14 +185,18 @@ def nodes_are_clean(user: User) -> None:
 
 @contextmanager
 def user_of_new_cluster(
-    name: str, nodes: int, checkout: Path, image: str = f"registry.example.org/weaveipam:{__version__}"
+    name: str,
+    nodes: int,
+    checkout: Path,
+    image: str = f"registry.example.org/weaveipam:{__version__}",
+    variant: Variant | None = None,
 ) -> Iterator[User]:
     """Runs a cluster without a pod network, whose nodes have the image of these sources as `image`."""
     shutil.copytree(ROOT / "deploy", checkout / "deploy")
     remove_leftovers()
     cluster = Cluster(f"{name}-{os.getpid()}")
     try:
-        cluster.start(nodes, print, with_image=True, image_name=image)
+        cluster.start(nodes, print, with_image=True, image_name=image, variant=variant)
         yield User(cluster, checkout)
     finally:
         cluster.stop()

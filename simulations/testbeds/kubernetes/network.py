@@ -55,7 +55,8 @@ class Network:
         _ip([f"netns add {self._control}"])
         self._ip_at_switch(
             "link set lo up",
-            f"link add {SWITCH} type bridge",
+            # Without its own MAC address, a bridge uses that of a port, and changes it when the port leaves.
+            f"link add {SWITCH} address 02:00:00:00:00:01 type bridge",
             f"link add {_PARTITION_SWITCH} type bridge",
             f"addr add {CONTROL_ADDRESS}/24 dev {SWITCH}",
             f"link set {SWITCH} up",

@@ -52,8 +52,8 @@ def texts() -> list[Path]:
 
 
 def is_text(path: Path) -> bool:
-    """Whether a file is part of the sources, and not a cache or a built program."""
-    return path.suffix != ".pyc" and path.parent.name != "bin"
+    """Whether a file is part of the sources, and not prose, a cache or a built program."""
+    return path.suffix not in {".pyc", ".md"} and path.parent.name != "bin"
 
 
 def statements(path: Path) -> list[ast.stmt]:

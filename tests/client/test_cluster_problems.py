@@ -125,7 +125,10 @@ def test_pools_that_may_be_full(size: int, for_services: list[str]) -> None:
     assert [] == combine(checked(), "a", [pool], for_services)
     (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", [pool], for_services)
     assert ("pool-full", "p", ("a/b",)) == (problem.kind, problem.subject, problem.services)
-    assert combine(checked(), "a", [{**pool, "used": 0, "unreachable": size}], for_services)
+    away = [{**pool, "used": 0, "unreachable": size}]
+    assert "bring them back" in combine(checked(), "a", away, for_services)[0].detail
+    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", away, for_services)
+    assert "bring them back" not in problem.detail
 
 
 def refused(count: int, *causes: Reference) -> Problem:

@@ -65,3 +65,12 @@ def test_layer2_is_an_option(place: Path) -> None:
         output = CliRunner().invoke(program, [*words, *more], input=pool + text).stdout
         assert f"services: {mode}" in output
         assert ("--layer2" in output) is (mode == "local")
+
+
+def test_a_file_over_the_limit(place: Path, tmp_path: Path) -> None:
+    """A file that would not fit into the daemon's container is refused, unless the limit is raised."""
+    (file := tmp_path / "large.yaml").write_text(f"# {'x' * (4 << 20)}\n{POOL.format('lan', '192.0.2.0/28')}")
+    words = ["--socket", str(place), "import", "metallb", str(file), "--dry-run"]
+
+    assert "larger than the limit of 4 MiB" in CliRunner().invoke(program, words).stderr
+    assert 0 == CliRunner().invoke(program, [*words, "--max-size=5"]).exit_code

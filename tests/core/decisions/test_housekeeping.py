@@ -104,6 +104,7 @@ def test_an_active_ballot_is_left_alone() -> None:
         desk.promises(C, ballot_round)
         assert 0 == desk.looks(CHECKS_FOR_FIRST_ELECTOR - 1)
     desk.acceptor.save(replace(desk.acceptor.state, promised=None, fenced=frozenset()), 0.0)
+    desk.sees(DEAD)  # otherwise a ballot would mark it as absent
     assert 0 == desk.looks()
 
 

@@ -96,7 +96,7 @@ def test_a_peer_without_a_common_version_is_reported() -> None:
         answered, (report,) = versions.handle_unsupported(far, 10.0)
 
         assert answered == (speaks == 1)
-        assert ("needs 0.2.0 in between" in str(dict(report.fields)["detail"])) == answered
+        assert ("needs 0.7.0 in between" in str(dict(report.fields)["detail"])) == answered
         assert report.event == "wire-version"
         assert dict(report.fields)["peer"] == str(far.sender)
         assert dict(report.fields)["theirs"] == speaks

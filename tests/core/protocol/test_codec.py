@@ -544,7 +544,7 @@ class TestNewerDaemons:
     def test_another_version_is_refused(self, version: int) -> None:
         """A packet of another wire version is rejected, naming that version and the supported ones."""
         with pytest.raises(
-            PeerError, match=f"^wire version {version} is not supported; this daemon supports 4 and 5$"
+            PeerError, match=f"^wire version {version} is not supported; this daemon supports 5$"
         ):
             codec.decode_packet(packet(RAW_HEADER, version=version))
 
@@ -824,7 +824,8 @@ class TestHostilePackets:
         """
         content = bytearray(whole)
         content[data.draw(st.integers(0, len(content) - 1))] ^= 1 << data.draw(st.integers(0, 7))
-        if content[0] == codec.WIRE.previous.version:
+        is_peer_supported = codec.decode_packet(whole)[0].max_version == codec.WIRE_VERSION
+        if content[0] == codec.WIRE_VERSION - 1 and is_peer_supported:
             assert codec.decode_packet(bytes(content)) == codec.decode_packet(whole)
             return
         with pytest.raises(PeerError):

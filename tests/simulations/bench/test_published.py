@@ -50,7 +50,7 @@ def test_the_readme_has_the_figures_of_the_page() -> None:
     """Both figures of each row in the README share a row or a column of one table on the page."""
 
     def rows_of(text: str) -> list[list[str]]:
-        return [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("|")]
+        return [line[2:-2].split(" | ") for line in text.splitlines() if line.startswith("|")]
 
     section = (ROOT / "README.md").read_text().partition("## Performance\n")[2].partition("\n## ")[0]
     tables = map(rows_of, PAGE.read_text().split("\n\n"))

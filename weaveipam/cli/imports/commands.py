@@ -331,16 +331,18 @@ def _read_all(file: Any, max_size_mib: int = FILE_MIB_MAX, *advice: str) -> byte
     Raises:
         Failure: the file is unreadable, or larger than the limit. The latter error includes `advice`.
     """
-    too_large = Failure(f"{file.name} is larger than the limit of {max_size_mib} MiB", *advice)
+
+    def check_size(size_bytes: int) -> None:
+        if size_bytes > max_size_mib << 20:
+            raise Failure(f"{file.name} is larger than the limit of {max_size_mib} MiB", *advice)
+
     with suppress(OSError):  # a pipe has no size
-        if os.fstat(file.fileno()).st_size > max_size_mib << 20:
-            raise too_large
+        check_size(os.fstat(file.fileno()).st_size)
     content = bytearray()
     try:
         while piece := file.read(1 << 20):
             content += piece
-            if len(content) > max_size_mib << 20:
-                raise too_large
+            check_size(len(content))
             if len(piece) < 1 << 20:
                 break  # another read from a terminal would wait for a second Ctrl-D
     except OSError as error:

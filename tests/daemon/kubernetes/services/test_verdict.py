@@ -14,6 +14,7 @@ from weaveipam.client.documents import is_outage
 from weaveipam.core.protocol import fitness
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
 from weaveipam.daemon.kubernetes.services.results import UNHELD_S
+from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.filter_watch import MEMORY_S
 from weaveipam.routing.services.messages import SetRules
 
@@ -109,6 +110,17 @@ def test_a_broken_address_moves_only_to_a_fit_node() -> None:
 
     assert "" == takers(segment)
     assert "a has lost its IPv4 default route" in segment.entry("b", "a")["why"]
+
+
+def test_a_family_without_services_is_not_reported() -> None:
+    """A lost default route is no finding while no Service has an address of its IP version."""
+    segment = healthy("ab")
+    for service in "ab":
+        segment.change(service, addresses=[Announced(f"2001:db8::{service}", "remote")])
+    begin(segment, Faults.lost_default_route, "a")
+    segment.run(VERDICT_S)
+
+    assert [] == segment.findings()
 
 
 def test_a_restart_makes_no_node_fit() -> None:

@@ -185,7 +185,7 @@ class ElectionState:
 
     def findings(self) -> list[Problem]:
         """Returns the faults that keep this node from serving addresses. Another thread may call it."""
-        return self._verdict.findings(self.results.forwarding)
+        return self._verdict.findings(self.results.is_affected_by)
 
     def _judge(self, own: NodeProfile | None, inputs: Inputs, now: float) -> NodeProfile | None:
         """Collects the evidence of all detectors, and returns this node's profile with the verdict."""

@@ -19,6 +19,7 @@ from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from ipaddress import ip_address
 from typing import NamedTuple, TypeVar
 
+from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Address, NodeProfile
 from weaveipam.daemon.http.announcement_table import Position
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
@@ -163,12 +164,14 @@ class ElectionResults:
                 elif is_confirmed and parse_address(entry.address) in held:
                     yield entry.address
 
-    def forwarding(self) -> Iterator[str | None]:
-        """Yields the interfaces whose clients this node sends to other nodes. Another thread may call it."""
-        for choice in (result.choice for result in [*self._results.values()] if result.choice.here):
-            for service in filter(None, map(self.services.get, choice.services)):
-                if not service.is_local and {*service.endpoints} - {self._me}:
-                    yield choice.device
+    def is_affected_by(self, fault: Fault) -> bool:
+        """Returns whether a fault of this node can harm an existing Service. Another thread may call it."""
+        choices = [it.choice for it in [*self._results.values()] if it.address.version == fault.version]
+        if fault.effect != "local-only":
+            return bool(choices) or not fault.version
+        names = (name for it in choices if it.here and it.device == fault.device for name in it.services)
+        services = filter(None, map(self.services.get, names))
+        return any(not service.is_local and {*service.endpoints} - {self._me} for service in services)
 
     def has(self, address: str) -> bool:
         """Returns whether a Service has an address. It is safe to call from another thread."""

@@ -124,17 +124,12 @@ class OwnVerdict:
         faults |= {key: _unconfirmed(it.fault) for key, it in self._records.items() if now >= it.counts_at}
         return tuple(fault for _, fault in sorted((faults | confirmed).items()))
 
-    def findings(self, forwarding: Callable[[], Iterable[str | None]]) -> list[Problem]:
-        """
-        Returns a finding for each confirmed fault. Another thread may call it.
-
-        `forwarding` returns the interfaces whose clients this node sends to other nodes. On the others, a
-        `local-only` fault does no harm.
-        """
+    def findings(self, matters: Callable[[Fault], bool]) -> list[Problem]:
+        """Returns a finding for each confirmed fault that `matters`. Another thread may call it."""
         problems = []
         for fault in self._confirmed.values():
             advice = _cause_of(fault).advice.format(device=fault.device)
-            if advice and (fault.effect != "local-only" or fault.device in forwarding()):
+            if advice and matters(fault):
                 subject = fault.device and min(fault.addresses, default=fault.device)
                 problems.append(Problem(fault.kind, f"{self._me} {fault.why}. {advice}", subject))
         return problems

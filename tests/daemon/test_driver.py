@@ -448,6 +448,15 @@ async def test_a_wait_for_changes_sleeps_through_idle_gossip(world: _World) -> N
     await world.finish()
 
 
+async def test_a_timer_does_not_fire_early(world: _World) -> None:
+    """A deadline between two ticks of the event loop's clock costs one batch."""
+    world.wake_at = asyncio.get_running_loop().time() + 0.0204
+    world.start()
+    await world.logged("wake")
+
+    assert world.driver.counters["batches"] == 1
+
+
 async def test_a_timer_waits_for_earlier_packets(world: _World) -> None:
     """A timer does not fire while the awaited reply may be in the inbox. Later packets do not delay it."""
     world.wake_at = asyncio.get_running_loop().time()

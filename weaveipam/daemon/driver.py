@@ -67,6 +67,9 @@ the newest ones.
 BATCH_S = 0.01
 """CPU time after which a batch accepts no more packets, so that a flood of them cannot starve clients."""
 
+TICK_S = 0.001
+"""uvloop rounds a timer to this. Firing early, it would run empty batches until the deadline."""
+
 ROOM_RETRY_S = 0.5
 """Seconds between attempts to write to a full disk."""
 
@@ -495,7 +498,9 @@ class Driver:
             self._timer = None
         self._wake_at = self._node.wake_at
         if self._wake_at < math.inf:
-            self._timer = asyncio.get_running_loop().call_at(self._wake_at, self._signal_input)
+            loop = asyncio.get_running_loop()
+            slack_s = TICK_S if self._wake_at > loop.time() else 0.0
+            self._timer = loop.call_at(self._wake_at + slack_s, self._signal_input)
 
     def _shut_down(self, why: str) -> None:
         self._stop_reason = why

@@ -20,7 +20,7 @@ from weaveipam.daemon.kubernetes.services.cache import (
 )
 from weaveipam.daemon.kubernetes.services.endpoints import NAMES_MAX
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
-from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, read_snapshot, write_snapshot
+from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, SnapshotWriter, read_snapshot
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
@@ -254,17 +254,18 @@ def test_facts_on_the_disk(tmp_path: Path) -> None:
     file = tmp_path / "facts"
     service = AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"])
     snapshot = Snapshot([service], ["192.0.2.9"])
+    writer = SnapshotWriter(file)
 
-    write_snapshot(file, snapshot)
+    writer.write(snapshot)
     assert snapshot == read_snapshot(file)
     assert {} == json.loads(file.read_text())[1], "0.2.0 reads pods there"
     file.write_text(json.dumps([[service[:4]], {"a": [["192.0.2.1"], True, False]}]))  # as 0.1.0 stored them
     assert Snapshot([service], hosts={"a": "192.0.2.1"}) == read_snapshot(file)
     limited = snapshot._replace(services=[service._replace(announcers=(Announcers("dmz", ("eth1",)),))])
     limited = limited._replace(hosts={"b": "192.0.2.2"})
-    write_snapshot(file, limited)
+    writer.write(limited)
     assert limited == read_snapshot(file)
-    write_snapshot(file, Snapshot(()))
+    writer.write(Snapshot(()))
     assert not file.exists()
     for text in ("", "{}", "[[7], {}]", "[[], []]"):
         file.write_text(text)
@@ -276,7 +277,7 @@ def test_snapshot_stores_the_backends_separately(tmp_path: Path) -> None:
     file = tmp_path / "snapshot"
     snapshot = Snapshot([AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"], backends=5)], [])
 
-    write_snapshot(file, snapshot)
+    SnapshotWriter(file).write(snapshot)
 
     assert (snapshot, 7) == (read_snapshot(file), len(json.loads(file.read_text())[0][0]))
 
@@ -286,7 +287,7 @@ def test_snapshot_stores_layer2_as_local(tmp_path: Path) -> None:
     file, other = tmp_path / "snapshot", Announced("fd00::5", "local")
     service = AnnouncedService("a/b", [GOOD._replace(mode="layer2"), other], is_local=True, endpoints=["a"])
 
-    write_snapshot(file, Snapshot([service], []))
+    SnapshotWriter(file).write(Snapshot([service], []))
     assert Snapshot([service], []) == read_snapshot(file)
     file.write_text(json.dumps(json.loads(file.read_text())[:5]))
     assert Snapshot([service._replace(addresses=[GOOD, other])], []) == read_snapshot(file)

@@ -26,7 +26,7 @@ from weaveipam.core.protocol.requests.status import (
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
-from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, write_snapshot
+from weaveipam.daemon.kubernetes.services.snapshot import FILE_NAME, Snapshot, SnapshotWriter
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import Client
 from weaveipam.kube.service_status import Announced
@@ -43,7 +43,9 @@ class BrokenClient:
 async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     """An error while reading Services is logged, and the stored Services still fail over from a lost node."""
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
-    write_snapshot(tmp_path / FILE_NAME, Snapshot([service], hosts={"a": "192.0.2.1", "b": "192.0.2.2"}))
+    SnapshotWriter(tmp_path / FILE_NAME).write(
+        Snapshot([service], hosts={"a": "192.0.2.1", "b": "192.0.2.2"})
+    )
     states = {"a": MemberState.ALIVE, "b": MemberState.ALIVE}
     node = NodeProfile((Link("eth0", (ip_interface("192.0.2.1/24"),)),))
     place, logged = Endpoint("192.0.2.1", 6783), []
@@ -112,7 +114,7 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
     In this test, only `b` has an endpoint.
     """
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
-    write_snapshot(tmp_path / FILE_NAME, Snapshot([service], hosts={"b": "192.0.2.2"}))
+    SnapshotWriter(tmp_path / FILE_NAME).write(Snapshot([service], hosts={"b": "192.0.2.2"}))
 
     async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
         loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None, **other).ask)
@@ -127,7 +129,7 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
 async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
     """A new pod corrects the node profile of the previous pod, before `weaveipam routes` has reported."""
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
-    write_snapshot(tmp_path / FILE_NAME, Snapshot([service]))
+    SnapshotWriter(tmp_path / FILE_NAME).write(Snapshot([service]))
     gossip, is_ready = Gossip(a=profile(1)), asyncio.Event()
 
     async with Client(Access("")) as client:
@@ -147,7 +149,7 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
 async def test_a_repeated_report_needs_no_election(tmp_path: Path) -> None:
     """A report that only fetches the result asks the node nothing, unless the report or an input differs."""
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
-    write_snapshot(tmp_path / FILE_NAME, Snapshot([service]))
+    SnapshotWriter(tmp_path / FILE_NAME).write(Snapshot([service]))
     gossip, requests = Gossip(a=profile(1), b=profile(2)), []
 
     async def ask(request: Request) -> Response:

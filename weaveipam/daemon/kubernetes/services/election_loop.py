@@ -37,10 +37,10 @@ from weaveipam.daemon.kubernetes.services.snapshot import (
     FILE_NAME,
     PREREQUISITES_FILE,
     Snapshot,
+    SnapshotWriter,
     read_prerequisites,
     read_snapshot,
     write_prerequisites,
-    write_snapshot,
 )
 from weaveipam.kube.client import Client
 
@@ -217,6 +217,7 @@ class ElectionLoop:
             await asyncio.sleep(RESTART_S)
 
     async def _store_snapshots(self) -> None:
+        writer = SnapshotWriter(self._file)
         stored: Mapping[str, bool] = read_prerequisites(self._prerequisites_file)
         while await self._needs_store.wait():
             async with self._stepped:
@@ -224,7 +225,7 @@ class ElectionLoop:
                 services, inputs = [*self._state.results.services.values()], self._inputs
                 snapshot = Snapshot(services, inputs.servers, self._state.hosts, inputs.calico)
             if inputs.services is not None:
-                await asyncio.to_thread(write_snapshot, self._file, snapshot)
+                await asyncio.to_thread(writer.write, snapshot)
             if stored != self._state.prerequisites:
                 stored = self._state.prerequisites
                 await asyncio.to_thread(write_prerequisites, self._prerequisites_file, stored)

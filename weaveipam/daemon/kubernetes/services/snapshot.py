@@ -42,25 +42,40 @@ class Snapshot(NamedTuple):
     """
 
 
-def write_snapshot(file: Path, snapshot: Snapshot) -> None:
-    """Stores a snapshot for a start without the API server. If the disk is full, the previous one stays."""
-    with contextlib.suppress(OSError):
-        if snapshot.services:
-            # COMPAT(0.6.0, stored): that release ignores the last two elements, and uses `local` mode.
-            services = [(it.name, without_layer2(it.addresses), *it[2:-2]) for it in snapshot.services]
-            backends = {service.name: service.backends for service in snapshot.services}
-            layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
-            # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
-            content = json.dumps(
-                [services, {}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
-            )
-            files.replace(file, content.encode(), 0o600)
-        else:
-            file.unlink(missing_ok=True)
+class SnapshotWriter:
+    """Stores snapshots in a file. It encodes only the Services that have changed since the last one."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._encoded: dict[str, tuple[AnnouncedService, str]] = {}
+
+    def write(self, snapshot: Snapshot) -> None:
+        """Stores a snapshot for a start without the API server. If the disk is full, the last one stays."""
+        with contextlib.suppress(OSError):
+            if snapshot.services:
+                files.replace(self._file, self._encode(snapshot).encode(), 0o600)
+            else:
+                self._file.unlink(missing_ok=True)
+
+    def _encode(self, snapshot: Snapshot) -> str:
+        self._encoded = {service.name: self._encode_service(service) for service in snapshot.services}
+        services = ",".join(text for _, text in self._encoded.values())
+        # COMPAT(0.6.0, stored): that release ignores these two elements, and uses `local` mode.
+        layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
+        backends = {service.name: service.backends for service in snapshot.services}
+        # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
+        others = ({}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends)
+        return f"[[{services}],{','.join(map(json.dumps, others))}]"
+
+    def _encode_service(self, service: AnnouncedService) -> tuple[AnnouncedService, str]:
+        known = self._encoded.get(service.name)
+        if known is not None and known[0] is service:
+            return known
+        return service, json.dumps((service.name, without_layer2(service.addresses), *service[2:-2]))
 
 
 def read_snapshot(file: Path) -> Snapshot | None:
-    """Returns the snapshot that `write_snapshot` stored, or None if the file cannot be read."""
+    """Returns the snapshot that a `SnapshotWriter` stored, or None if the file cannot be read."""
     try:
         stored: Any = json.loads(file.read_bytes())
         layer2 = set(stored[5] if stored[5:] else ())

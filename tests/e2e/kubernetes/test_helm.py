@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,7 @@ from support.kubernetes_page import (
     sections,
     user_of_new_cluster,
 )
+from support.load_balancer import POOL, holders
 from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
@@ -262,6 +264,15 @@ def set_update_strategy(user: User, strategy: str) -> None:
     user.run(f"kubectl -n kube-system patch daemonset weaveipam -p '{change}'")
 
 
+def pause_rollout(user: User) -> None:
+    """Pauses an upgrade that has just started, and waits until both releases run."""
+    user.repeat(f"{DAEMONSET} -o jsonpath={{.status.numberUnavailable}} | grep 1")
+    set_update_strategy(user, "OnDelete")
+    user.repeat(f"{DAEMONSET} -o jsonpath={{.status.numberReady}} | grep 3")
+    user.run("kubectl -n kube-system rollout status deployment/weaveipam-controller --timeout=5m")
+    assert count_upgraded(user) in {1, 2}
+
+
 def new_pods_are_reachable(user: User) -> None:
     """Starts a pod on each node, pings them all from each other, and deletes them."""
     servers = {f"new-{node.number}": node.name for node in user.nodes}
@@ -285,11 +296,7 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
 
     with pinging(user):
         user.run(f"{upgrade.splitlines()[0]} --set image.repository=registry.example.org/weaveipam")
-        user.repeat(f"{DAEMONSET} -o jsonpath={{.status.numberUnavailable}} | grep 1")
-        set_update_strategy(user, "OnDelete")  # pauses the rollout
-        user.repeat(f"{DAEMONSET} -o jsonpath={{.status.numberReady}} | grep 3")
-        user.run("kubectl -n kube-system rollout status deployment/weaveipam-controller --timeout=5m")
-        assert count_upgraded(user) in {1, 2}
+        pause_rollout(user)
         new_pods_are_reachable(user)
 
         set_update_strategy(user, "RollingUpdate")
@@ -307,44 +314,58 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
         user.repeat(f"{WEAVEIPAM} check --all")
 
 
-def test_layer2_survives_a_hurried_rollback(user: User) -> None:
-    """A connection outlasts the upgrade and the switch to `layer2`, and a rollback announces as `local`."""
+def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
+    """A `layer2` address keeps its node and its connection, and mixed releases agree on new addresses."""
     upgrade, rollback = sections()["Upgrade"]
-    address = "192.0.2.200"
-    pool = {"apiVersion": "weaveipam.io/v1", "kind": "WeavePool", "metadata": {"name": "lan"}}
+    addresses = [f"192.0.2.{number}" for number in range(200, 204)]
     pod = workload.idle_pod("echo", "node-2")
     pod["metadata"]["labels"] = {"app": "echo"}
     pod["spec"]["containers"][0]["command"] = ["nc", "-ll", "-p", "7", "-e", "cat"]
+    connections: list[socket.socket] = []
+    stack = contextlib.ExitStack()
 
-    def connect() -> socket.socket | None:
-        with contextlib.suppress(OSError):
-            return in_network(user.cluster.network.control, lambda: socket.create_connection((address, 7), 5))
-        return None
+    def add_connection() -> None:
+        name, address = f"echo-{len(connections)}", addresses[len(connections)]
+        user.run(
+            f"kubectl expose pod echo --name={name} --type=LoadBalancer --port=7 --load-balancer-ip={address}"
+        )
+        connect = partial(socket.create_connection, (address, 7), 5)
+        connection = wait_until(
+            partial(in_network, user.cluster.network.control, connect), ignoring=(OSError,), timeout_s=300
+        )
+        connections.append(stack.enter_context(connection))
 
-    def is_on_an_interface() -> bool:
-        return any(node.run(["ip", "address", "show", "to", address]).stdout for node in user.nodes)
+    def check_connections() -> None:
+        for connection in connections:
+            connection.sendall(b"x")
+            assert b"x" == connection.recv(1)
+            found = holders(user.cluster, user.nodes, connection.getpeername()[0])
+            assert ["node-2"] == [node.name for node in found]
 
     load_previous_release(user)
     install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
     user.run(f"cd previous; {install}; {ROLLOUT}")
-    workload.apply(user.cluster, [pod, {**pool, "spec": {"ranges": [address], "services": "local"}}])
-    user.run("kubectl expose pod echo --type=LoadBalancer --port=7")
+    workload.apply(user.cluster, [pod, {**POOL, "spec": {"ranges": addresses, "services": "layer2"}}])
 
-    with wait_until(connect, timeout_s=300) as connection:
+    with stack:
+        add_connection()
         user.run(f"{upgrade.splitlines()[0]} --set image.repository=registry.example.org/weaveipam")
-        user.run("""kubectl patch weavepool lan --type=merge -p '{"spec": {"services": "layer2"}}'""")
+        pause_rollout(user)
+        add_connection()
+        check_connections()
+
+        set_update_strategy(user, "RollingUpdate")
         user.run(ROLLOUT)
-        wait_until(lambda: not is_on_an_interface(), timeout_s=300)
-        connection.sendall(b"x")
-        assert b"x" == connection.recv(1)
-    user.repeat(f"{WEAVEIPAM} check --all")
+        assert 3 == count_upgraded(user)
+        add_connection()
+        user.repeat(f"{WEAVEIPAM} check --all")
+        check_connections()
 
-    user.run(rollback)
-
-    assert 0 == count_upgraded(user)
-    wait_until(is_on_an_interface, timeout_s=300)
-    wait_until(connect).close()
-    user.repeat(f"{WEAVEIPAM} check --all")
+        user.run(rollback)
+        assert 0 == count_upgraded(user)
+        add_connection()
+        user.repeat(f"{WEAVEIPAM} check --all")
+        check_connections()
 
 
 def test_the_previous_release_is_adopted(user: User) -> None:

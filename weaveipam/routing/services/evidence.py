@@ -67,8 +67,11 @@ class HostEvidence:
         bridged = self._host.facts.bridged
         if not bridged or self._host.has_ipvs:
             return
-        nodes = {target.address for target in self._session.response.watched if target.node}
-        devices = {device for device, _, gateway in bridged if gateway in nodes}
+        gateways = {gateway for _, _, gateway in bridged}
         for device, version in sorted({entry[:2] for entry in bridged}):
-            if device in devices and self.proxy_rules.get(version):
+            nodes = [it for it in self._session.response.watched if it.node and it.device == device]
+            routers = {it.node for it in nodes if it.address in gateways}
+            # A route through only one of several nodes is more likely a static one, such as to a VPN.
+            has_pod_routes = len(routers) > 1 or (routers and routers == {it.node for it in nodes})
+            if has_pod_routes and self.proxy_rules.get(version):
                 yield Fault(BRIDGE_DROPS, _BRIDGE.format(version, device), "local-only", device, version)

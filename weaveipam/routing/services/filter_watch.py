@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 
 from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, Fault
@@ -31,13 +31,22 @@ _WHY = "is behind a filter on {} that drops its packets from Service addresses, 
 @dataclass(slots=True)
 class _LinkState:
     due_at: float = -math.inf
-    turn: int = 0
-    """The position of the next address to probe first, so that all addresses are probed in time."""
+    passed: set[Address] = field(default_factory=set)
+    """The held addresses that have passed a probe in this round."""
     dropped: Collection[Address] = ()
     """The result of the latest probe. It is evidence only if the next probe agrees."""
     fault: Fault | None = None
     expires_at: float = math.inf
     memory_s: float = MEMORY_S[0]
+
+    def choose_sample(self, held: Sequence[Address]) -> list[Address]:
+        """Returns the newest address that has not passed yet, and a few others. `held` is oldest first."""
+        self.passed.intersection_update(held)
+        if len(self.passed) == len(held):
+            self.passed.clear()
+        first = max(index for index, address in enumerate(held) if address not in self.passed)
+        spread = (held[(first + n * len(held) // SAMPLE_MAX) % len(held)] for n in range(SAMPLE_MAX))
+        return [*dict.fromkeys(spread)]
 
 
 class FilterWatch:
@@ -67,28 +76,27 @@ class FilterWatch:
             state = self._links.setdefault(device, _LinkState())
             if now >= state.due_at and (held := held_on(device, own)):
                 state.due_at = now + INTERVAL_S
-                spread = (
-                    held[(state.turn + n * len(held) // SAMPLE_MAX) % len(held)] for n in range(SAMPLE_MAX)
-                )
-                yield ProbeFilter(device, [*dict.fromkeys(spread)], own, dict(found[:_PEERS_MAX]))
+                yield ProbeFilter(device, state.choose_sample(held), own, dict(found[:_PEERS_MAX]))
 
     def note_result(self, probe: ProbeFilter, dropped: Collection[Address], now: float) -> bool:
         """Takes the result of a probe. Returns whether packets pass again."""
         state = self._links[probe.device]
         before, state.dropped = state.dropped, dropped
         if not dropped:
-            state.turn += 1
+            state.passed.add(probe.addresses[0])
             # A filter for single addresses is refuted only by one of those.
             if state.fault is None or state.fault.breaks(str(probe.addresses[0]), has_endpoint=True):
                 state.fault, state.expires_at, state.memory_s = None, math.inf, MEMORY_S[0]
         elif before:
+            # An address that has left would return if the node forgot it.
+            known = state.fault.addresses if state.fault else frozenset()
             state.fault = Fault(
                 ADDRESS_FILTERED,
                 _WHY.format(probe.device, min(map(str, dropped))),
                 "broken" if len(dropped) == len(probe.addresses) else "selective",
                 probe.device,
                 probe.own.version,
-                addresses=frozenset(map(str, dropped)),
+                addresses=known.union(map(str, dropped)),
             )
             state.expires_at = now + state.memory_s
         return bool(before) and not dropped

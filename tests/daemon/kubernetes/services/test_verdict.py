@@ -13,7 +13,9 @@ from support.failover import Segment
 from weaveipam.client.documents import is_outage
 from weaveipam.core.protocol import fitness
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
+from weaveipam.daemon.kubernetes.services.prerequisites import find_losses
 from weaveipam.daemon.kubernetes.services.results import UNHELD_S
+from weaveipam.daemon.kubernetes.services.verdict import OwnVerdict
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.filter_watch import MEMORY_S
 from weaveipam.routing.services.messages import SetRules
@@ -89,6 +91,15 @@ def test_what_is_true_of_all_nodes_moves_nothing(kind: Kind) -> None:
     segment.run(VERDICT_S)
 
     assert ([], []) == (segment.changes, segment.findings())
+
+
+def test_an_advertised_route_may_expire_later_elsewhere() -> None:
+    """An IPv6 default route breaks addresses only once all kernels have had time to delete theirs."""
+    verdict, name = OwnVerdict("a"), fitness.DEFAULT_ROUTE[6]
+
+    results = [verdict.update(find_losses({name: False}, {name}), now) for now in (0, 32, 40)]
+
+    assert [[], ["degraded"], ["broken"]] == [[fault.effect for fault in faults] for faults in results]
 
 
 def test_other_faults_count_during_an_api_server_outage() -> None:
@@ -219,6 +230,43 @@ def test_a_filter_for_one_address() -> None:
     begin(segment, Faults.lost_default_route, "b")
     segment.run(VERDICT_S)
     assert ["a", "b"] == [segment.holders("b"), segment.holders("new")]
+
+
+def test_a_new_address_is_probed_first() -> None:
+    """A filtered address moves within a minute, however many allowed ones its node has."""
+    segment = healthy("ab")
+    for number in range(30):
+        segment.add_service(f"s{number}", "a")
+    segment.run(25)
+    segment.changes.clear()
+    segment.allowed = {*segment.addresses.values()}
+    segment.filtered.add("a")
+    segment.add_service("new", "a")
+    segment.run(VERDICT_S)
+
+    assert ("ab", "b") == (takers(segment), segment.holders("new"))
+
+
+def test_addresses_that_all_nodes_filter_come_to_rest() -> None:
+    """Each of two such addresses tries each node once, because a node remembers all that it has dropped."""
+    segment = healthy("ab")
+    segment.allowed = {*segment.addresses.values()}
+    segment.filtered.update("ab")
+    for name in "ab":
+        segment.add_service(f"new-{name}", name)
+    segment.run(MEMORY_S[0])
+
+    assert "aabb" == "".join(sorted(takers(segment)))
+    assert [1, 1] == [len(segment.holders(f"new-{name}")) for name in "ab"]
+
+
+def test_a_static_route_through_a_bridge_is_no_fault() -> None:
+    """Pods that are routed without a tunnel need a route through every node, and not just through one."""
+    segment = healthy()
+    segment.hosts["a"].bridged = [("eth0", 4, segment.hosts["b"].address)]
+    segment.run(VERDICT_S)
+
+    assert [] == segment.response("a")["unfit"]
 
 
 def test_an_address_on_a_bridge_follows_its_endpoint() -> None:

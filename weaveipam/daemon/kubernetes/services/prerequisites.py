@@ -26,6 +26,8 @@ _LOSSES: Mapping[str, Fault] = {
         for version, name in fitness.PROXY_RULES.items()
     },
 }
+_CONFIRM_S = {fitness.DEFAULT_ROUTE[6]: 40.0}
+"""If a router stops advertising, each kernel deletes the expired route within 30 s (`route.gc_interval`)."""
 
 
 def remember(known: Mapping[str, bool], observed: Mapping[str, bool]) -> dict[str, bool]:
@@ -37,4 +39,4 @@ def find_losses(known: Mapping[str, bool], elsewhere: Container[str]) -> Iterato
     """Yields the evidence for each lost prerequisite, given those that other live nodes have."""
     for name, fault in _LOSSES.items():
         if known.get(name) is False and name in elsewhere:
-            yield Evidence(fault._replace(needs=name))
+            yield Evidence(fault._replace(needs=name), _CONFIRM_S.get(name))

@@ -133,7 +133,7 @@ May 2026.
             },
         ),
         Excerpt(
-            title="Beside MetalLB",
+            title="Compared with MetalLB",
             rows=_rows(
                 "Beside MetalLB",
                 "A power failure, until the last address has moved",

@@ -64,7 +64,7 @@ class SnapshotWriter:
         layer2 = layer2_addresses(entry for service in snapshot.services for entry in service.addresses)
         backends = {service.name: service.backends for service in snapshot.services}
         # COMPAT(0.2.0, stored): that release expects the daemons' pods as the second element.
-        others = ({}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends)
+        others: list[object] = [{}, snapshot.servers, snapshot.hosts, snapshot.calico, layer2, backends]
         return f"[[{services}],{','.join(map(json.dumps, others))}]"
 
     def _encode_service(self, service: AnnouncedService) -> tuple[AnnouncedService, str]:

@@ -209,6 +209,21 @@ def test_a_reservation_outlasts_the_daemon_of_its_user(state: MemberState) -> No
     assert bool(owner.local.loans.of(V4)) == (state is MemberState.DEAD)
 
 
+def test_a_grant_ends_the_reservation() -> None:
+    """The user never reports a release of its own address, so a reservation would block it if it returned."""
+    user, owner, _ = lost()
+    (asked,) = messages(user.reclaimer.wake(0.0))
+    assert isinstance(asked, SpaceRequest)
+    owner.reclaimer.handle_request(user.header, replace(asked, need=Need.DRY_RUN), 0.0)
+    assert owner.local.loans.of(V4)
+
+    (grant, *_) = messages(owner.reclaimer.handle_request(user.header, asked, 0.0))
+    owner.reclaimer.wake(0.0)
+
+    assert isinstance(grant, Grant)
+    assert (owner.local.loans.of(V4), owner.free()) == ((), 15)
+
+
 def test_a_release_ends_the_reservation() -> None:
     """
     A release ends the reservation and starts a cooldown immediately.

@@ -178,6 +178,12 @@ class LentAddresses:
             if (lent.holder, lent.request) == (holder, request):
                 self._entries[key] = lent, -math.inf
 
+    def release_granted(self, receiver: Peer, ring: RingId, addresses: Range) -> None:
+        """Releases the loans of a grant's receiver, which never reports a release of addresses it owns."""
+        for lent in self.meeting(ring, addresses):
+            if lent.holder == receiver and addresses.covers(lent.loan.range):
+                self.release(receiver, lent.request)
+
     def due(self, now: float) -> list[Lent]:
         """Returns the loans that have expired, excluding those that their holders have released."""
         return [lent for lent, until in self._entries.values() if -math.inf < until <= now]

@@ -523,6 +523,7 @@ class LocalState:
         The addresses must be unused: either still free, or already taken out by `Space.donate`.
         """
         delta = grant(self.rings[ring], addresses, self.me, receiver)
+        self.loans.release_granted(receiver, ring, addresses)
         self.pools.lose(ring, addresses)
         self.changes.lost.append((ring, addresses))
         return self.rings.merge(ring, delta)

@@ -70,12 +70,9 @@ def take_contents(
             for pool_space, piece in local.pools.spaces_in(ring, addresses):
                 cooling += [CoolingRange(ring, part) for part in pool_space.space.cooling_within(piece)]
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
+            local.loans.release_granted(receiver, ring, addresses)
             for lent in local.loans.meeting(ring, addresses):
-                if lent.holder == receiver and addresses.covers(lent.loan.range):
-                    # The receiver holds this loan and is about to own the addresses, so it will never report
-                    # that it has released them.
-                    local.loans.release(receiver, lent.request)
-                elif lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
+                if lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
             local.pools.lose(ring, addresses)
             local.changes.lost.append((ring, addresses))

@@ -9,8 +9,9 @@ This command runs seeds on all cores:
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from random import Random
 
 from support.failover import Segment
@@ -158,6 +159,7 @@ class Faults:
         self._segment.start(self._name)
 
 
+Kind = Callable[[Faults], Iterator[float]]
 _STOPS = (Faults.power, Faults.daemon_outage, Faults.pod_restart, Faults.daemon_restart)
 _HARMLESS = (
     *(Faults.gap, Faults.flapping_link, Faults.stall, Faults.slowness, Faults.scaling, Faults.new_mode),
@@ -196,9 +198,11 @@ def run_seed(seed: int) -> str:
     in_process = "".join(name for name, host in segment.hosts.items() if not host.support.responds)
     history = [f"seed {seed}, nodes {segment.names}, {segment.mode}, in process: {in_process}"]
     try:
-        for _ in range(ROUNDS):
+        # Consecutive seeds start with each kind of fault in turn, so that a few dozen seeds miss none.
+        first = partial(_check_fault, kind=_ALL[seed % len(_ALL)])
+        others = rng.choices([_overlap_faults, _check_fault, _check_verdict], [5, 4, 3], k=ROUNDS - 1)
+        for check in (first, *others):
             segment.changes.clear()
-            (check,) = rng.choices([_overlap_faults, _check_fault, _check_verdict], [3, 7, 2])
             check(segment, rng, history)
             if any(kind == ADDRESS_FILTERED for _, kind in segment.findings()):
                 assert any("port_security" in line for line in history), "a filter is imagined"
@@ -211,9 +215,9 @@ def run_seed(seed: int) -> str:
     return ""
 
 
-def _check_fault(segment: Segment, rng: Random, history: list[str]) -> None:
+def _check_fault(segment: Segment, rng: Random, history: list[str], kind: Kind | None = None) -> None:
     """Asserts that one fault moves no address without a cause, and that the last holder drops none."""
-    kind, name = rng.choice(_ALL), rng.choice(segment.names)
+    kind, name = kind or rng.choice(_ALL), rng.choice(segment.names)
     own = {*segment.hosts[name].places}
     movable = own if kind in _LOCAL else () if kind in _HARMLESS else segment.addresses.values()
     if kind in {Faults.pod_restart, Faults.routes_restart} and not segment.hosts[name].support.responds:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import pairwise
 from random import Random
 
 import pytest
 
-from support.announcer_faults import BREAKING, UNFIT, VERDICT_S, Faults
+from support.announcer_faults import BREAKING, UNFIT, VERDICT_S, Faults, Kind
 from support.failover import Segment
 from weaveipam.client.documents import is_outage
 from weaveipam.core.protocol import fitness
@@ -21,8 +21,6 @@ from weaveipam.routing.services.filter_watch import MEMORY_S
 from weaveipam.routing.services.messages import SetRules
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
-
-Kind = Callable[[Faults], Iterator[float]]
 
 
 def healthy(names: str = "abc") -> Segment:

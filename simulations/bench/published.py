@@ -53,7 +53,7 @@ than absolute times. For the cost of gossip in large clusters, see [Scale](scale
 It needs root, an idle machine and about 90 minutes. `make bench ARGS="--only podnet"` measures one part.
 
 The parts are not always measured together, so compare absolute times only between tables from the same
-[machine](#machines). The published comparisons used Flannel v0.20.2, and OpenShift's fork of MetalLB from
+[machine](#machines). The published comparisons used Flannel v0.28.9, and OpenShift's fork of MetalLB from
 May 2026.
 """,
     headlines={

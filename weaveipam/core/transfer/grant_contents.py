@@ -71,9 +71,11 @@ def take_contents(
                 cooling += [CoolingRange(ring, part) for part in pool_space.space.cooling_within(piece)]
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
             local.loans.release_granted(receiver, ring, addresses)
-            for lent in local.loans.meeting(ring, addresses):
-                if lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
-                    loans.append(replace(lent, loan=replace(lent.loan, range=part)))
+            loans += [
+                replace(lent, loan=replace(lent.loan, range=part))
+                for lent in local.loans.meeting(ring, addresses)
+                if lent.holder != receiver and (part := lent.loan.range.meet(addresses))
+            ]
             local.pools.lose(ring, addresses)
             local.changes.lost.append((ring, addresses))
     moves_name = any(allocation.name for allocation in allocations.values())

@@ -199,9 +199,9 @@ def run_seed(seed: int) -> str:
     history = [f"seed {seed}, nodes {segment.names}, {segment.mode}, in process: {in_process}"]
     try:
         # Consecutive seeds start with each kind of fault in turn, so that a few dozen seeds miss none.
-        first = partial(_check_fault, kind=_ALL[seed % len(_ALL)])
-        others = rng.choices([_overlap_faults, _check_fault, _check_verdict], [5, 4, 3], k=ROUNDS - 1)
-        for check in (first, *others):
+        checks: list[Callable[..., None]] = [partial(_check_fault, kind=_ALL[seed % len(_ALL)])]
+        checks += rng.choices([_overlap_faults, _check_fault, _check_verdict], [5, 4, 3], k=ROUNDS - 1)
+        for check in checks:
             segment.changes.clear()
             check(segment, rng, history)
             if any(kind == ADDRESS_FILTERED for _, kind in segment.findings()):

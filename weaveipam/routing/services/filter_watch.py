@@ -42,7 +42,7 @@ class _LinkState:
     def choose_sample(self, held: Sequence[Address]) -> list[Address]:
         """Returns the newest address that has not passed yet, and a few others. `held` is oldest first."""
         self.passed.intersection_update(held)
-        if len(self.passed) == len(held):
+        if self.passed.issuperset(held):
             self.passed.clear()
         first = max(index for index, address in enumerate(held) if address not in self.passed)
         spread = (held[(first + n * len(held) // SAMPLE_MAX) % len(held)] for n in range(SAMPLE_MAX))

@@ -61,7 +61,7 @@ demo: $(if $(WHEEL),$(INSTALLED)/runtime,$(VENV)/installed) ## run a cluster thr
 
 # A later -m in ARGS replaces this one.
 test: SELECTED := -m "not slow or essential"
-test: test-all ## run the quick tests and one end-to-end test per process (up to 5 minutes)
+test: test-all ## run the quick tests and one end-to-end test per process (about 5 minutes)
 
 # When testing the sources, build the CNI plugin first, because otherwise each worker would build it.
 # When testing a wheel, copy everything except the packages, so that the tests import them from the wheel.

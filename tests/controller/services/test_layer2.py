@@ -11,16 +11,15 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
-from simulations.testbeds.installation import NAMESPACE, apply
+from simulations.testbeds.installation import apply
 from simulations.testbeds.waiting import async_wait_until
 from support.balancing import ServiceCluster, addresses_of, serving_services
 from support.patience import PATIENCE_S
 from support.pledging import ADDRESSES, POOL, RANGE, Lan, pledging, restart_with
 from support.releases import PREVIOUS, check_out, controller_of
-from weaveipam.controller.pools.config_sync import FILE, NAME
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.controller.services.service import POOL_TYPE
-from weaveipam.kube.client import CONFIG_MAPS, Kind, Object
+from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.service_status import SERVICES, announced_by
 from weaveipam.kube.watch import follow
 
@@ -76,13 +75,6 @@ async def until_mode(cluster: ServiceCluster, mode: str) -> None:
     assert addresses_of(await cluster.item(SERVICES, "web")) == ADDRESSES[:1]
 
 
-async def configure(cluster: ServiceCluster, mode: str) -> None:
-    """Sets the pool's mode in the daemons' ConfigMap, as Helm does."""
-    data = {FILE: f'[[pool]]\nname = "{POOL}"\nranges = ["{RANGE}"]\nservices = "{mode}"\n'}
-    await cluster.client.ensure(CONFIG_MAPS, NAME, NAMESPACE, {})
-    await cluster.client.patch(CONFIG_MAPS, NAME, {"data": data}, NAMESPACE)
-
-
 def install(lan: Lan, names: str, sources: Path | None) -> None:
     """Restarts daemons with a release, one after the other."""
     for daemon in lan.daemons:
@@ -99,7 +91,7 @@ async def test_an_upgrade_and_a_rollback(own_api_server: ApiServer, tmp_path: Pa
         cluster, first = lan.cluster, lan.daemons[0]
         await cluster.stop()
         await apply(cluster.client, CURRENT / "deploy" / "services" / "node-rights.yaml")
-        await configure(cluster, "layer2")
+        first.ask("PATCH", f"/v1/pools/{POOL}", {"services": "layer2"})
         await cluster.service("web")
         for name, controller, daemons in (("up", CURRENT, previous), ("down", previous, None)):
             install(lan, "ab", daemons)

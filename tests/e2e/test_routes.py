@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -236,31 +237,29 @@ def test_a_node_may_get_another_address(build: Build) -> None:
 
 def test_a_node_that_was_removed_by_mistake_comes_back(build: Build) -> None:
     """
-    The pods of a wrongly removed node keep their addresses and become reachable again, without loops.
+    The pods of a wrongly removed node keep their addresses and become reachable again.
 
-    Other nodes own those addresses by then.
+    Other nodes own those addresses by then, and return them. Packets to a deleted pod do not loop.
     """
     cluster = build(ONE_SEGMENT)
     pods = [cluster.add_pod(host) for host in "abcb"]
-    lent = pods[1].addresses[0]
     cluster.lab.cut("b")
     run(cluster, "a", *weaveipam(cluster, "a"), "peer", "remove", "b")
     assert ping_once(pods[1].attachment.netns, pods[3].addresses[0]), "pods of a node that is cut off"
     cluster.lab.heal("b")
-    for pod in (pods[0], pods[2]):
-        reached_after(pod.attachment.netns, lent, 30.0)
+    for client, server in product(pods[::2], pods[1::2]):
+        reached_after(client.attachment.netns, server.addresses[0], 30.0)
+
+    def loans() -> list[object]:
+        documents = (daemon.ask("GET", "/v1/conflicts") for daemon in cluster.daemons.values())
+        return [loan for document in documents for loan in (*document["foreign"], *document["lent"])]
+
+    wait_until(loans, "the end of all loans", accept=lambda remaining: not remaining, timeout_s=20.0)
     assert unreached(cluster, pods) == []
 
-    (owner,) = (
-        name
-        for name in "ac"
-        for member in cluster.daemons[name].ask("GET", "/v1/routes")["members"]
-        if lent in member["lent"]
-    )
-    cluster.daemons[owner].kill()  # so it still sends packets for the address to b
     cluster.remove_pod(pods[1])
     before = forwarded(cluster, "b")
-    assert not ping_once(pods[2 if owner == "a" else 0].attachment.netns, lent)
+    assert not ping_once(pods[0].attachment.netns, pods[1].addresses[0])
     assert forwarded(cluster, "b") - before < 5
 
 

@@ -151,8 +151,7 @@ class View:
     The addresses that are in use on a node other than their owner, each with the member that uses it.
 
     There are two cases: this node owns the address and a pod on another node uses it, or another node owns
-    the address and a local pod uses it (or did until a moment ago). In both cases, the owner forwards the
-    packets.
+    the address and a local pod uses it. In both cases, the owner forwards the packets.
     """
     missing: frozenset[str] = frozenset()
     """The names in `unrouted` for which no pool exists."""

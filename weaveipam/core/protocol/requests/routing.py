@@ -32,9 +32,8 @@ class MemberAddresses:
     """
     The addresses that this daemon owns, but that keys use at that member, sorted.
 
-    In this daemon's own entry, they are instead the addresses of other owners that keys use here, or used
-    until a moment ago. The owners forward packets for those addresses to this node, which must not send them
-    back.
+    In this daemon's own entry, they are instead the addresses of other owners that keys use here. The owners
+    forward packets for those addresses to this node, which must not send them back.
     """
 
 

@@ -31,7 +31,7 @@ def imported(place: Path, text: str, *more: str) -> tuple[int, dict[str, Any]]:
 
 
 def test_a_dry_run_and_repetitions(place: Path) -> None:
-    """Only the first real import creates the pool. A later one names the settings that differ."""
+    """Only the first real import creates the pool. Later ones name the differences, and how to fix them."""
     pool = POOL.format("lan", "192.0.2.200 - 192.0.2.255, 2001:db8::/120")
     for more, outcome in ((["--dry-run"], "created"), ([], "created"), ([], "exists")):
         status, rows = imported(place, pool + ALL, *more)
@@ -40,6 +40,11 @@ def test_a_dry_run_and_repetitions(place: Path) -> None:
     assert "keeps its own services." in imported(place, pool)[1]["lan"]["detail"]
     status, rows = imported(place, POOL.format("lan", "192.0.2.0/24") + ALL)
     assert (status, rows["lan"]["outcome"]) == (1, "failed")
+
+    advised = rows["lan"]["detail"].partition(": weaveipam ")[2].split()
+    assert CliRunner().invoke(program, ["--socket", str(place), *advised]).exit_code == 0
+    status, rows = imported(place, POOL.format("lan", "192.0.2.0/24") + ALL)
+    assert (status, rows["lan"]["outcome"], rows["lan"]["detail"]) == (0, "exists", None)
 
 
 @pytest.mark.parametrize("more", [["--dry-run"], []])

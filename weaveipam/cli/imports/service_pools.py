@@ -112,7 +112,7 @@ def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool
     except ValueError as error:
         return Outcome.FAILED, ". ".join(str(error).splitlines())
     if pool := existing.by_name.get(imported.name):
-        return _compare(pool, imported)
+        return _compare(pool, imported, table)
     if problems := clashes([*existing.overlapping(imported), imported]):
         return Outcome.FAILED, problems[0]
     if not dry_run:
@@ -131,13 +131,20 @@ def _summary(table: Mapping[str, Any]) -> str:
     return "; ".join([*parts, *(["without .0 and .255"] if "exclude" in table else [])])
 
 
-def _compare(pool: Pool, imported: Pool) -> tuple[str, str]:
-    """Compares a wanted pool with the existing pool of that name. Returns the outcome and an explanation."""
+def _compare(pool: Pool, imported: Pool, table: Mapping[str, Any]) -> tuple[str, str]:
+    """
+    Compares a wanted pool with the existing pool of that name. Returns the outcome and an explanation.
+
+    `table` is the definition of the wanted pool.
+    """
     if not pool.services:
         return Outcome.FAILED, "a pool for pods has this name. Rename the pool in the file, and import again"
-    advice = f"To change it: weaveipam pool change {pool.name}"
+    command = f"weaveipam pool change {pool.name}"
     if any(_addresses_of(pool, family) != _addresses_of(imported, family) for family in Family):
-        return Outcome.FAILED, f"the pool of this name has other addresses. {advice} --range"
+        options = [f"--range {text}" for text in table["ranges"]]
+        options += [f"--exclude {text}" for text in table.get("exclude", ())]
+        advice = f"To replace them: {command} {' '.join(options)}"
+        return Outcome.FAILED, f"the pool of this name has other addresses. {advice}"
     differing = [key for key, field in _SETTINGS.items() if getattr(pool, field) != getattr(imported, field)]
     if any(
         _addresses_of(pool, version, excluded=True) != _addresses_of(imported, version, excluded=True)
@@ -146,7 +153,7 @@ def _compare(pool: Pool, imported: Pool) -> tuple[str, str]:
         differing.append("exclude")
     if not differing:
         return EXISTS, ""
-    return EXISTS, f"it keeps its own {', '.join(differing)}. {advice}"
+    return EXISTS, f"it keeps its own {', '.join(differing)}. To change it, see `{command} --help`"
 
 
 def _addresses_of(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:

@@ -135,6 +135,20 @@ def test_only_a_complete_backup_of_the_same_cluster_replaces_the_file(tmp_path: 
         assert "cannot run commands on n2" in done.stderr
 
 
+@pytest.mark.slow
+def test_a_listing_of_one_node_says_so(tmp_path: Path) -> None:
+    """If the plugin has chosen the node, an empty list must not look like an empty namespace."""
+    (tmp_path / "kubectl").write_text(KUBECTL)
+    (tmp_path / "kubectl").chmod(0o755)
+    environ = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "STATUS": "0"}
+    for options, is_noted in (("-n shop", True), ("-n shop --all", False), ("--node=n1", False)):
+        command = [sys.executable, "-I", "-S", kubectl_plugin.__file__, "allocations", *options.split()]
+
+        done = subprocess.run(command, env=environ, capture_output=True, text=True, check=True)
+
+        assert is_noted == ("only the allocations of n3" in done.stderr)
+
+
 def test_it_has_the_syntax_of_the_python_of_macos() -> None:
     """The plugin's syntax is valid in Python 3.9, which macOS provides."""
     assert ast.parse(Path(kubectl_plugin.__file__).read_text(), feature_version=(3, 9)).body

@@ -2041,6 +2041,12 @@ These commands use your workstation:
 All other file names refer to the pod. To pass a local file, use: - < FILE
 To list all commands: kubectl weaveipam help
 """
+DRAIN_STDIN = ("sh", "-c", '"$@"; status=$?; cat > /dev/null; exit $status', "sh")
+"""
+A prefix that discards the input that a command has not read.
+
+`kubectl exec` hangs if a command exits with megabytes of input left, such as a file over its size limit.
+"""
 
 
 def run(invocation: Invocation) -> int:
@@ -2058,6 +2064,8 @@ def run(invocation: Invocation) -> int:
         pass
     elif words == ["ui"]:
         return open_ui(invocation, pod)
+    elif words == ["allocations"] and not _selects_daemons(invocation):
+        note(f"listing only the allocations of {pod.node}. To list those of all nodes, add --all")
     elif words == ["support-bundle"]:
         name = f"weaveipam-{pod.node}-{time.strftime('%Y-%m-%dT%H%M%SZ', time.gmtime())}.tar.gz"
         return download(invocation.in_pod(pod.name, *command, "-"), Path(name))
@@ -2072,8 +2080,21 @@ def run(invocation: Invocation) -> int:
     if os.isatty(0) and "-" not in command:
         # A terminal would alter redirected output, and a pager needs the keyboard.
         flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
+    elif not os.isatty(0) and "-" in command and _reads_large_files(words):
+        command = [*DRAIN_STDIN, *command]
     kubectl = invocation.in_pod(pod.name, *command, flags=flags)
     return os.execvp(kubectl[0], kubectl)  # noqa: S606 - kubectl on PATH
+
+
+def _selects_daemons(invocation: Invocation) -> bool:
+    """Returns whether the user has specified whose data to show, instead of leaving that to the plugin."""
+    options = {argument.partition("=")[0] for argument in invocation.arguments}
+    return bool(invocation.node or options & {"--all", "--node", "--host", "--bundle"})
+
+
+def _reads_large_files(words: list[str]) -> bool:
+    """Returns whether `-` is the input of the command with these positional arguments, and can be large."""
+    return words[:1] in (["import"], ["fill"]) or words[:2] == ["backup", "restore"]
 
 
 def main() -> int:

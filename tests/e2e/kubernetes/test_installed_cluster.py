@@ -76,6 +76,16 @@ def test_files_stay_on_the_workstation(user: User) -> None:
     user.run("kubectl weaveipam release --key vm")
 
 
+def test_a_file_over_the_limit_is_refused_promptly(user: User) -> None:
+    """kubectl does not hang on the input that the command has left unread."""
+    (user.checkout / "large.yaml").write_text("#" * (8 << 20))
+
+    output = user.run("timeout 50 kubectl weaveipam import metallb - < large.yaml 2>&1 || echo status $?")
+
+    assert "larger than the limit" in output
+    assert "status 1" == output.splitlines()[-1]
+
+
 def test_the_web_ui_opens(user: User) -> None:
     """A browser signs in with the printed address, and the server in the pod ends with the plugin."""
     node = user.nodes[0]

@@ -116,18 +116,18 @@ def test_full_pools_are_found(counts: dict[str, int], is_full: bool) -> None:
     assert is_full == bool(combine(checked(), "a", [pool]))
 
 
-@pytest.mark.parametrize(("size", "for_services"), [(1, []), (3, ["p"])])
-def test_pools_that_may_be_full(size: int, for_services: list[str]) -> None:
+@pytest.mark.parametrize(("size", "managed"), [(1, []), (3, ["p"])])
+def test_pools_that_may_be_full(size: int, managed: list[str]) -> None:
     """A full one-address or Service pool is reported only if a Service waits or a member is unreachable."""
     pool = full_pool(size)
     waiting = ClusterProblem("service-pending", "x", causes=(Reference("pool-full", "p"),), services=("a/b",))
 
-    assert [] == combine(checked(), "a", [pool], for_services)
-    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", [pool], for_services)
+    assert [] == combine(checked(), "a", [pool], managed)
+    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", [pool], managed)
     assert ("pool-full", "p", ("a/b",)) == (problem.kind, problem.subject, problem.services)
     away = [{**pool, "used": 0, "unreachable": size}]
-    assert "bring them back" in combine(checked(), "a", away, for_services)[0].detail
-    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", away, for_services)
+    assert "bring them back" in combine(checked(), "a", away, managed)[0].detail
+    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", away, managed)
     assert "bring them back" not in problem.detail
 
 

@@ -76,7 +76,7 @@ def problem_document(problem: Problem) -> responses.Problem:
 
 
 def combine(
-    check: Document, local_name: str, pools: Iterable[Document] = (), for_services: Collection[str] = ()
+    check: Document, local_name: str, pools: Iterable[Document] = (), managed: Collection[str] = ()
 ) -> list[ClusterProblem]:
     """
     Returns the problems of the whole cluster.
@@ -86,7 +86,7 @@ def combine(
         local_name: The daemon that has collected them.
         pools: The cluster-wide usage of the pools, as `/v1/cluster/pools` shows it. Those with free addresses
             may be omitted.
-        for_services: The names of the Service pools.
+        managed: The names of the pools from which the controller assigns addresses to Services or machines.
     """
     if check.get("restarting"):
         check = _without_restarts(check)
@@ -99,7 +99,7 @@ def combine(
     problems += silent_problems(check["unanswered"], problems)
     problems += _merge_reports(check["members"])
     problems += _differences(check["members"])
-    problems += [*_full_pools(pools, for_services, problems)]
+    problems += [*_full_pools(pools, managed, problems)]
     # A daemon that is not ready explains only its own rejections, and has already omitted those.
     return without_symptoms(problems, (problem for problem in problems if problem.kind != NOT_READY))
 
@@ -241,13 +241,14 @@ def _compare(
 
 
 def _full_pools(
-    pools: Iterable[Document], for_services: Collection[str], others: Sequence[ClusterProblem]
+    pools: Iterable[Document], managed: Collection[str], others: Sequence[ClusterProblem]
 ) -> Iterator[ClusterProblem]:
     """
     Yields a problem for each pool that has no free address, with the Services in `others` that wait for it.
 
-    Service pools and single-address pools are often meant to be full. They are reported only if a Service is
-    waiting, or if some of their addresses belong to unreachable members.
+    The `managed` pools and single-address pools are often meant to be full. They are reported only if a
+    Service is waiting, or if some of their addresses belong to unreachable members. The controller reports a
+    waiting machine claim, because only it knows the claim's own pool.
     """
     for pool in pools:
         # Internal name pools, and pools that serve only static IPs, are entirely reserved and never have free
@@ -257,7 +258,7 @@ def _full_pools(
         name = pool["name"]
         waiting = [other for other in others if Reference(POOL_FULL, name) in other.causes]
         services = tuple(service for other in waiting for service in other.services)
-        if (name in for_services or pool["size"] == 1) and not (services or pool["unreachable"]):
+        if (name in managed or pool["size"] == 1) and not (services or pool["unreachable"]):
             continue
         cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
         remedy = (

@@ -389,6 +389,11 @@ class Pool:
         return bool(self.services) or MANAGED_BY_SERVICES in self.labels
 
     @property
+    def holds_machines(self) -> bool:
+        """Whether the controller has created this pool for the claims of Cluster API and Metal3."""
+        return self.label(MANAGED_BY_LABEL) == "claims"
+
+    @property
     def masquerade(self) -> bool | None:
         """The value of `MASQUERADE_LABEL`, or None if each node's configuration decides."""
         return {"true": True, "false": False}.get(self.label(MASQUERADE_LABEL))

@@ -37,10 +37,8 @@ from weaveipam.core.protocol.requests.remote import (
 )
 from weaveipam.core.protocol.requests.status import (
     GetMembers,
-    GetServicePools,
     GetStatus,
     MemberList,
-    ServicePools,
     Status,
 )
 from weaveipam.core.protocol.values import MemberState
@@ -262,9 +260,10 @@ class _Handlers:
         if suspects := restart_suspects(document):
             document["restarting"] = sorted(await find_restarting(request, suspects))
         me = (await expect_response(self.ask, GetStatus(()), Status)).peer
-        for_services = await expect_response(self.ask, GetServicePools(with_groups=True), ServicePools)
-        names = {pool.name for pool in for_services.pools}
-        problems = combine(document, me.name, await self._pools_without_free_addresses(replies), names)
+        full = await self._pools_without_free_addresses(replies)
+        listed = await expect_response(self.ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
+        managed = {it.pool.name for it in listed.pools if it.pool.holds_services or it.pool.holds_machines}
+        problems = combine(document, me.name, full, managed)
         return as_json({**document, "problems": [problem.document() for problem in problems]})
 
     async def _pools_without_free_addresses(self, replies: MemberResponses) -> list[responses.ClusterPool]:

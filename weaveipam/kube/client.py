@@ -120,7 +120,7 @@ class _Connector(aiohttp.TCPConnector):
 
     async def connect(self, *arguments: Any, **more: Any) -> Connection:
         for transport in [transport for transport in self._transports if transport.is_closing()]:
-            transport.abort()
+            _abort(transport)
             self._transports.remove(transport)
         connection = await super().connect(*arguments, **more)
         if connection.transport is not None and connection.transport not in self._transports:
@@ -130,7 +130,13 @@ class _Connector(aiohttp.TCPConnector):
 
     def abort(self) -> None:
         for transport in self._transports:
-            transport.abort()
+            _abort(transport)
+
+
+def _abort(transport: asyncio.Transport) -> None:
+    # In Python 3.11.2, aborting a TLS transport of asyncio fails if the transport has been closed twice.
+    with suppress(AttributeError):
+        transport.abort()
 
 
 def _enable_keepalive(sock: socket.socket | None) -> None:

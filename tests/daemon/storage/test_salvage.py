@@ -48,13 +48,17 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> bytes:
     return path.read_bytes()
 
 
-def missing_after_opening(path: Path, content: bytes) -> int:
-    """The number of lost allocations. Checks that the loss is reported, and that no released one returns."""
+def missing_after_opening(path: Path, content: bytes, *, may_return: bool = False) -> int:
+    """
+    The number of lost allocations. Checks that the loss is reported, and that no released one returns.
+
+    With `may_return`, released allocations may return if a loss is reported.
+    """
     path.write_bytes(content)
     opened = Store.open(path)
     opened.store.close()
     found = {record for record in opened.records if isinstance(record, Leased)}
-    assert found <= KEPT
+    assert found <= KEPT or (may_return and opened.damage and opened.damage.lost)
     assert (opened.set_aside is None) == (ME in opened.records)
     assert len(KEPT - found) <= ((opened.damage.lost or 0) if opened.damage else 0)
     return len(KEPT - found)
@@ -161,12 +165,17 @@ def test_a_truncated_store_keeps_its_first_pages(tmp_path: Path, whole: bytes) -
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_a_flipped_bit_loses_little(tmp_path: Path, whole: bytes, seed: int) -> None:
-    """A flipped bit loses at most one allocation, unless it changes the row count of a page."""
+    """
+    A flipped bit loses at most one allocation, unless it changes the row count of a page.
+
+    A higher count can expose released allocations. They are kept, because a leak is safer than a loss.
+    """
     rng = random.Random(seed)
     for attempt in range(60):
         place = rng.randrange(rng.choice((24, PAGE_BYTES)))  # the headers of pages matter most
         offset = rng.randrange(1, len(whole) // PAGE_BYTES) * PAGE_BYTES + place
         damaged = bytearray(whole)
         damaged[offset] ^= 1 << rng.randrange(8)
-        missing = missing_after_opening(tmp_path / f"db-{attempt}", bytes(damaged))
-        assert missing <= 1 or place in {3, 4}, offset
+        is_count = place in {3, 4}
+        missing = missing_after_opening(tmp_path / f"db-{attempt}", bytes(damaged), may_return=is_count)
+        assert missing <= 1 or is_count, offset

@@ -76,12 +76,13 @@ class ElectionResults:
     def update_services(self, changes: Mapping[str, AnnouncedService | None]) -> None:
         """Replaces some Services, by name. None deletes a Service."""
         for name, service in changes.items():
-            if before := self.services.pop(name, None):
+            if before := self.services.get(name):
                 _tally(self.announcers, before.announcers, -1)
                 for entry in before.addresses:
                     self._users[entry.address].pop(name, None)
                     self._stale.add(entry.address)
             if service is None:
+                self.services.pop(name, None)
                 continue
             self.services[name] = service
             _tally(self.announcers, service.announcers, 1)
@@ -116,8 +117,9 @@ class ElectionResults:
             self._stale.update(address for address, at in self._unheld.items() if self.due_at <= at <= now)
             self.due_at = min((at for at in self._unheld.values() if at > now), default=math.inf)
         for address in self._stale:
-            before = self._results.pop(address, None)
+            before = self._results.get(address)  # another thread must keep seeing it until it is replaced
             if not self._users.get(address):
+                self._results.pop(address, None)
                 self._users.pop(address, None)
                 self._unheld.pop(address, None)
                 after = None

@@ -359,21 +359,21 @@ def test_the_work_follows_the_change(size: int) -> None:
     assert (2, True) == work()[:2], "only the addresses of the dead node have no incumbent"
 
 
-def test_an_address_stays_visible_while_it_is_elected_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_address_stays_visible_while_it_is_elected_again() -> None:
     """`check` reads the results from another thread, and would otherwise omit a fault during a failover."""
     world = World({name: plain_profile(name) for name in NAMES})
     world.services["a/0"] = service = AnnouncedService("a/0", [Announced(ADDRESSES[0], "local")], False, [ME])
-    daemon = Daemon(world)
-    daemon.step()
-    results, choose = daemon.state.results, NodeElection.choose
-    seen = []
-
-    def choose_and_look(*arguments: Any) -> object:
-        seen.append(results.is_affected_by(Fault("any", "", version=4)))
-        return choose(*arguments)
-
-    monkeypatch.setattr(NodeElection, "choose", choose_and_look)
-    world.services["a/0"] = service._replace(endpoints=["n1"])
+    daemon, seen = Daemon(world), set()
     daemon.step()
 
-    assert {True} == set(seen)
+    class Observed(list[Announced]):
+        """Addresses that look at the results whenever the election reads one of them."""
+
+        def __getitem__(self, index: Any) -> Any:
+            seen.add(daemon.state.results.is_affected_by(Fault("any", "", version=4)))
+            return super().__getitem__(index)
+
+    world.services["a/0"] = service._replace(addresses=Observed(service.addresses), endpoints=["n1"])
+    daemon.step()
+
+    assert {True} == seen

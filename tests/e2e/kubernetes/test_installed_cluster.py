@@ -77,7 +77,7 @@ def test_files_stay_on_the_workstation(user: User) -> None:
 
 
 def test_a_file_over_the_limit_is_refused_promptly(user: User) -> None:
-    """kubectl does not hang on the input that the command has left unread."""
+    """The plugin does not hang on the input that the command has left unread."""
     (user.checkout / "large.yaml").write_text("#" * (8 << 20))
 
     output = user.run("timeout 50 kubectl weaveipam import metallb - < large.yaml 2>&1 || echo status $?")

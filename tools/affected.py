@@ -2,7 +2,7 @@
 Prints the test files that the changes since a commit can affect, for `make test-changed`.
 
 Most slow tests reach the code through other processes, so imports alone would miss them. `AFFECTED` therefore
-lists the tests of each directory. The tests that import a changed module are added to those.
+lists the tests of each directory. Tests that import a changed module, or read a changed page, are added.
 """
 
 from __future__ import annotations
@@ -21,13 +21,17 @@ _COMMANDS = "cli/ e2e/test_cluster_commands e2e/test_tutorial"
 _CONTROLLER = "cli/test_controller controller/test_main"
 _PLUGIN = "kubectl/ cli/test_kubectl */test_take_over e2e/test_cluster_imports e2e/test_whereabouts"
 _ANNOUNCING = "e2e/test_announcing e2e/test_bgp e2e/test_failover e2e/test_node_health */test_installed"
+_SERVICES = f"{_ANNOUNCING} daemon/kubernetes/services/ routing/services/ e2e/test_situations"
+_MANUAL = "architecture/ kubectl/test_preflight"
 
 AFFECTED = {
-    "docs/kubernetes": "architecture/ e2e/test_helm e2e/kubernetes/",
-    "*.md": "architecture/ */test_manual e2e/test_*_page e2e/test_tutorial",
+    "docs/kubernetes": f"{_MANUAL} e2e/test_helm e2e/kubernetes/",
+    "docs/services": f"{_MANUAL} controller/services/test_manual",
+    "*.md": _MANUAL,
     "docs/": "architecture/ simulations/bench/",
     ".ci/": "architecture/test_ci",
     ".github/": "tools/release/",
+    "deploy/monitoring/": "architecture/ daemon/test_metrics e2e/test_monitoring e2e/test_helm tools/",
     "tools/": "tools/ architecture/",
     "tests/lib/support/situations/": "e2e/test_situations",
     "simulations/bench/": "simulations/bench/",
@@ -45,15 +49,23 @@ AFFECTED = {
     "weaveipam/controller/*/": _CONTROLLER,
     "weaveipam/controller/": f"{_CONTROLLER} e2e/test_kubernetes e2e/test_management e2e/test_pod_objects",
     "weaveipam/daemon/ui/": "daemon/http/ e2e/test_page",
-    "weaveipam/daemon/kubernetes/services/": f"{_ANNOUNCING} {_PLUGIN} e2e/test_situations",
+    "weaveipam/daemon/http/": (
+        f"{_COMMANDS} {_CONTROLLER} client/ daemon/ integrations/ e2e/test_{{name}} */test_openapi "
+        "e2e/test_page e2e/test_kubernetes_check e2e/test_announcing"
+    ),
+    "weaveipam/daemon/kubernetes/services/": f"{_SERVICES} {_PLUGIN}",
+    "weaveipam/daemon/kubernetes/check/": (
+        f"{_PLUGIN} daemon/ cli/check/ e2e/test_kubernetes_check e2e/test_monitoring e2e/test_situations"
+    ),
+    "weaveipam/daemon/kubernetes/": "cni/ controller/ daemon/ kube/ kubectl/ e2e/",
     "weaveipam/integrations/docker/": "e2e/test_docker e2e/test_systemd",
     "weaveipam/integrations/netbox/": "cli/test_netbox e2e/test_netbox */test_external",
     "weaveipam/integrations/": "integrations/ cli/ e2e/test_*migration e2e/test_network_[ip] */test_external",
-    "weaveipam/routing/services/": f"{_ANNOUNCING} e2e/test_situations",
+    "weaveipam/routing/services/": _SERVICES,
     "weaveipam/routing/": "cli/ e2e/",
 }
 """
-Maps sources to tests, in addition to the directory under `tests` that mirrors the source's.
+Maps sources to tests, in addition to the directory under `tests` that mirrors the row's directory.
 
 Both sides are patterns for the start of a path, and `{name}` is the changed file's name without its suffix.
 The first matching row applies. A source without a row, as in the core, affects all tests.
@@ -63,16 +75,18 @@ The first matching row applies. A source without a row, as in the core, affects 
 def affected_tests(changed: Collection[str]) -> list[str]:
     """Returns the test files for some changed or deleted files. All paths are relative to the checkout."""
     tests = [str(path.relative_to(ROOT)) for path in (ROOT / "tests").rglob("test_*.py")]
-    patterns = {pattern for path in changed for pattern in _patterns_for(path)}
+    patterns = {pattern for path in changed for pattern in patterns_for(path)}
     users = _with_importers(changed)
     return sorted(it for it in tests if it in users or any(fnmatch(it, f"tests/{p}*") for p in patterns))
 
 
-def _patterns_for(path: str) -> list[str]:
+def patterns_for(path: str) -> list[str]:
+    """Returns the patterns of the tests that a file's location selects, relative to `tests`."""
     file = Path(path)
     for source, tests in AFFECTED.items():
         if fnmatch(path, f"{source}*"):
-            mirror = [f"{file.parent.relative_to('weaveipam')}/"] if source.startswith("weaveipam/") else []
+            directory = "/".join(file.parts[1 : source.count("/")])
+            mirror = [f"{directory}/"] if source.startswith("weaveipam/") else []
             return [*tests.format(name=file.stem).split(), *mirror]
     if fnmatch(path, "tests/*/test_*.py") or fnmatch(path, f"{_SUPPORT}*.py"):
         return []
@@ -82,7 +96,7 @@ def _patterns_for(path: str) -> list[str]:
 
 
 def _with_importers(changed: Collection[str]) -> set[str]:
-    """Adds the files under `tests` that import a changed module, or that depend on a changed test helper."""
+    """Adds the files under `tests` that use a changed module, or depend on a changed test helper or page."""
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in (ROOT / "tests").rglob("*.py")}
 
     def importers(paths: Iterable[str]) -> set[str]:
@@ -90,6 +104,8 @@ def _with_importers(changed: Collection[str]) -> set[str]:
         return {name for name, text in texts.items() if any(pattern.search(text) for pattern in patterns)}
 
     users = {path for path in changed if path.startswith(_SUPPORT)}
+    pages = [f'{Path(path).name}"' for path in changed if path == "README.md" or fnmatch(path, "docs/*.md")]
+    users.update(name for name, text in texts.items() if any(page in text for page in pages))
     while more := importers(path for path in users if path.startswith(_SUPPORT)) - users:
         users |= more
     directories = tuple(path.removesuffix("conftest.py") for path in users if path.endswith("/conftest.py"))

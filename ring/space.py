@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from ring.address import Range, subtract
@@ -18,6 +18,8 @@ POSITIONS_MAX = 256
 """Lists of ranges whose position is stored. The one that was used longest ago is dropped first."""
 RECENT_MAX = 256
 """Free addresses of which it is known that they were used."""
+_LOOKAHEAD = 32
+"""The number of addresses, besides the recent ones, that one search of the blocks in use looks at."""
 
 
 class _Cooldown(NamedTuple):
@@ -38,7 +40,7 @@ class Space:
         on_free: Called when addresses become free, or are free no longer.
         lowest_first: Always take the lowest address, and give other owners no more than they need.
             Otherwise as `allocate` and `donate` say.
-        packed: Take the lowest address too, but give as `donate` says. So whole blocks stay free.
+        block: If not 0, keep aligned blocks of this size free, by filling the blocks in use first.
 
     Invariant: free intervals are sorted, disjoint and do not touch; free and cooling addresses are disjoint.
 
@@ -58,13 +60,13 @@ class Space:
         on_free: Callable[[], object] | None = None,
         *,
         lowest_first: bool = False,
-        packed: bool = False,
+        block: int = 0,
     ) -> None:
         self._cooldown_s = cooldown_s
         self._on_cooling = on_cooling
         self._on_free = on_free
         self.lowest_first = lowest_first
-        self._packed = packed
+        self._block = block
         self._starts: list[int] = []
         self._stops: list[int] = []
         self._cooling: dict[int, _Cooldown] = {}
@@ -82,6 +84,8 @@ class Space:
         """The address that was taken last of each list of ranges."""
         self._recent: dict[int, None] = {}
         """Free addresses that are taken last, in this order."""
+        self._queue: dict[int, None] = {}
+        """With `block`, the free addresses to take next, so that one search serves many allocations."""
         self.free_count = 0
         """The number of free addresses."""
         self.cooling_count = 0
@@ -180,6 +184,8 @@ class Space:
         self._starts[low:high] = [start]
         self._stops[low:high] = [stop]
         self.free_count += span.size
+        if self._queue and span.size > 1:  # the new addresses may come before the queued ones
+            self._queue.clear()
         if self._on_free is not None:
             self._on_free()
 
@@ -194,7 +200,7 @@ class Space:
         """
         Take the next free address after the last one, wrapping around at the end; None if there is none.
 
-        Those of `put_last` come after all others, except in a list of several ranges, which keeps its order.
+        Those of `put_last` come after all others, unless several of the given ranges have free addresses.
 
         Args:
             within: Only from these ranges, in their order; empty for any. Each list has its own position.
@@ -206,11 +212,11 @@ class Space:
         """As `allocate`, for an aligned block of `size` addresses, a power of two."""
         if self.lowest_first:
             block = self.lowest(size, within)
-        elif self._packed:
-            block = _first_block(size, self._pieces(within))
+        elif self._block:
+            block = self._packed(within) if size == 1 else _first_block(size, self._pieces(within))
         else:
             pieces = self._from_position(within) if within else self._from_cursor()
-            by_age = self._recent and size == 1 and len(within) <= 1
+            by_age = self._recent and size == 1 and (len(within) <= 1 or not self._is_spread(within))
             block = self._least_recent(pieces, within) if by_age else _first_block(size, pieces)
         if block is None:
             return None
@@ -223,8 +229,9 @@ class Space:
 
     def put_last(self, address: int) -> bool:
         """Let `allocate` take a free address last. False: it is not free, or the lowest is always taken."""
-        if self.lowest_first or self._packed or not self.free_within(Range(address, address + 1)):
+        if self.lowest_first or not self.free_within(Range(address, address + 1)):
             return False
+        self._queue.pop(address, None)
         self._recent.pop(address, None)
         self._recent[address] = None
         if len(self._recent) > RECENT_MAX:
@@ -232,13 +239,64 @@ class Space:
         return True
 
     def _least_recent(self, pieces: Iterable[Range], within: Sequence[Range]) -> Range | None:
-        """The first address of the pieces that is not recent, or else the oldest recent one in the range."""
+        """The first address of the pieces that is not recent, or else the oldest recent one `within`."""
         if self.free_count > len(self._recent):
             for piece in pieces:
                 for address in range(piece.start, piece.stop):
                     if address not in self._recent:
                         return Range(address, address + 1)
-        return next((Range(at, at + 1) for at in self._recent if not within or at in within[0]), None)
+        span = next(self._with_free(within), None)
+        return span and next(Range(at, at + 1) for at in self._recent if at in span)
+
+    def _with_free(self, within: Sequence[Range]) -> Iterator[Range]:
+        """Yields the ranges that have free addresses. Without ranges, yields one that covers all of them."""
+        if not within and self._starts:
+            yield Range(self._starts[0], self._stops[-1])
+        for span in within:
+            if any(self._free_in(span)):
+                yield span
+
+    def _is_spread(self, within: Sequence[Range]) -> bool:
+        """Returns whether more than one of the ranges has free addresses."""
+        return any(islice(self._with_free(within), 1, None))
+
+    def _packed(self, within: Sequence[Range]) -> Range | None:
+        """Returns the next address in the first range that has one. A free block is the last resort."""
+        span = next(self._with_free(within), None)
+        if span is None:
+            return None
+        address = next(iter(self._queue), None)
+        if address is None or address not in span or self._is_in_free_block(address):
+            self._queue = dict.fromkeys(self._next_in_used_blocks(span))
+            address = next(iter(self._queue), None)
+        if address is None:
+            return self._least_recent(self._free_in(span), (span,))
+        return Range(address, address + 1)
+
+    def _next_in_used_blocks(self, span: Range) -> list[int]:
+        """Returns the next few addresses to take from the blocks in use, with recent ones only if all are."""
+        free = list(islice(self._free_in_used_blocks(span), len(self._recent) + _LOOKAHEAD))
+        unused = [at for at in free if at not in self._recent]
+        if unused or not free:
+            return unused
+        # Rotating through all blocks would keep them all in use after the load has dropped. So rotate
+        # through only as many of the lowest blocks as have half a block of free addresses together.
+        last = free[: self._block // 2][-1] | (self._block - 1)
+        candidates = {at for at in free if at <= last}
+        return [at for at in self._recent if at in candidates]
+
+    def _free_in_used_blocks(self, span: Range) -> Iterator[int]:
+        """Yields the free addresses of a range, in order, except the blocks that are entirely free."""
+        for index in range(bisect_right(self._stops, span.start), bisect_left(self._starts, span.stop)):
+            start, stop = self._starts[index], self._stops[index]
+            boundary = start + -start % self._block
+            yield from range(max(start, span.start), min(boundary, stop, span.stop))
+            yield from range(max(boundary, stop - stop % self._block, span.start), min(stop, span.stop))
+
+    def _is_in_free_block(self, address: int) -> bool:
+        start = address - address % self._block
+        index = bisect_right(self._starts, start) - 1
+        return index >= 0 and self._stops[index] >= start + self._block
 
     def has_position(self, within: Sequence[Range]) -> bool:
         """Whether it is known which address of a list of ranges was taken last."""
@@ -282,6 +340,8 @@ class Space:
         """Start the cooldown of allocated addresses."""
         if self._cooldown_s <= 0:
             self.add(span)
+            if self._block and span.size == 1:  # without blocks, the cursor delays the reuse
+                self.put_last(span.start)
         else:
             self._cool(span, now + self._cooldown_s)
 
@@ -379,7 +439,9 @@ class Space:
         self.free_count -= span.size
         if span.size == 1:
             self._recent.pop(span.start, None)
-        elif self._recent:
+            self._queue.pop(span.start, None)
+        else:
+            self._queue.clear()
             self._recent = {at: None for at in self._recent if not span.start <= at < span.stop}
         if self._on_free is not None:
             self._on_free()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import pytest
@@ -27,11 +27,11 @@ class SpaceMachine(RuleBasedStateMachine):
     """Each address is not owned (`away`), free, taken, or cooling since some time."""
 
     lowest_first = False
-    packed = False
+    block = 0
 
     def __init__(self) -> None:
         super().__init__()
-        self.space = Space(COOLDOWN_S, lowest_first=self.lowest_first, packed=self.packed)
+        self.space = Space(COOLDOWN_S, lowest_first=self.lowest_first, block=self.block)
         self.state: dict[int, str | float] = dict.fromkeys(range(SIZE), "away")
         self.now = 0.0
         self.noted: dict[int, Range] = {}
@@ -150,6 +150,7 @@ class SpaceMachine(RuleBasedStateMachine):
 
         assert due == free
         for at in free:
+            self.space.put_last(at)
             self.state[at] = "free"
 
     @invariant()
@@ -173,9 +174,9 @@ class LowestFirstMachine(SpaceMachine):
 
 
 class PackedMachine(SpaceMachine):
-    """`SpaceMachine` for a space with `packed`."""
+    """`SpaceMachine` for a space with `block`."""
 
-    packed = True
+    block = 4
 
 
 TestSpaceMachine = SpaceMachine.TestCase
@@ -207,15 +208,56 @@ def test_the_lowest_first_starts_again_at_the_bottom() -> None:
     assert 13 == space.allocate()
 
 
-def test_a_packed_space_keeps_whole_blocks_free() -> None:
-    """A packed space allocates the lowest addresses, and donates half of the largest free block."""
-    space = Space(0, packed=True)
+def packed(used: int, released: Sequence[int]) -> Space:
+    """Returns four blocks of eight addresses without a cooldown, after some allocations and releases."""
+    space = Space(0, block=8)
     space.add(Range(0, 32))
-    assert [0, 1] == [space.allocate() for _ in range(2)]
-    space.release(Range(0, 1), 0.0)
+    assert [*range(used)] == [space.allocate() for _ in range(used)]
+    for at in released:
+        space.release(Range(at, at + 1), 0.0)
+    return space
 
-    assert 0 == space.allocate()
+
+@pytest.mark.parametrize("within", [(), (Range(0, 32),), (Range(40, 50), Range(0, 20), Range(20, 32))])
+def test_a_packed_space_reuses_addresses_last(within: tuple[Range, ...]) -> None:
+    """Released addresses come after the others of all blocks in use, but before a free block."""
+    space = packed(14, [5, 9, 1])
+
+    assert [14, 15, 5, 9, 1, 16] == [space.allocate(within) for _ in range(6)]
+
+
+def test_a_packed_space_keeps_whole_blocks_free() -> None:
+    """A block that has become free stays free, and a donation is half of the largest free block."""
+    space = packed(15, [*range(8), 9])
+
+    assert [15, 9] == [space.allocate() for _ in range(2)]
     assert Range(24, 32) == space.donate(1)
+
+
+def test_a_packed_space_leaves_a_block_that_has_just_become_free() -> None:
+    """The unused addresses of a block are no longer preferred once its last allocation has ended."""
+    assert 3 == packed(10, [3, 8, 9]).allocate()
+
+
+def test_a_packed_space_vacates_blocks_after_a_peak() -> None:
+    """As the allocations that remain after a peak are replaced, they gather in one block."""
+    live = [0, 8, 16, 24]
+    space = packed(32, sorted({*range(32)} - {*live}, key=lambda at: at % 8))
+    for at in live:
+        space.allocate()
+        space.release(Range(at, at + 1), 0.0)
+
+    assert 24 == space.free_within(Range(8, 32))
+
+
+def test_ranges_of_other_pools_do_not_affect_the_reuse_order() -> None:
+    """Recent addresses come last even if a request lists a node's blocks in several `per_node` pools."""
+    space = Space(0)
+    space.add(Range(8, 11))
+    space.put_last(9)
+    space.put_last(8)
+
+    assert [10, 9, 8, None] == [space.allocate([Range(0, 4), Range(8, 12)]) for _ in range(4)]
 
 
 def test_a_cooling_address_is_the_last_resort() -> None:

@@ -79,7 +79,7 @@ class PoolSpace:
 
         Members prefer to transfer whole blocks.
         """
-        self.space = Space(cooldown_s, on_cooling, on_free, lowest_first=sequential, packed=block > 0)
+        self.space = Space(cooldown_s, on_cooling, on_free, lowest_first=sequential, block=block)
         self.sequential = sequential
         """Whether the lowest free address in the whole cluster is allocated first."""
         self.owned = 0

@@ -4,7 +4,7 @@ Simulated operators who remove the daemons of lost machines.
 A dead daemon keeps its addresses until an operator removes it. The simulated operator uses `weaveipam peer
 remove` as a person would: ask one daemon, read the response, and ask again until the removal is done. If that
 daemon is down or does not know the member, the operator tries another daemon. If the removal waits for
-another lost member, the operator adds that member to the command.
+another lost member, or is rejected because of one, the operator adds that member to the command.
 
 A member is specified either by its name or, for one particular identity, as `NAME#INCARNATION`. A machine
 gets a new identity when it loses its disk, and its earlier identity must then be removed too.
@@ -13,7 +13,7 @@ gets a new identity when it loses its disk, and its earlier identity must then b
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from random import Random
 from typing import Protocol
 
@@ -95,7 +95,7 @@ class AdmissionOperator:
         assert isinstance(status, Status)
         names = _silent_electors(status.why_not_ready)
         if "run weaveipam check" in status.why_not_ready:
-            names = sorted(self._recommended_removals())
+            names = _recommended_removals(self._state.world.running())
         lost = self._state.gone - self._state.never_removed
         removable = [name for name in names if "#" in name or name in lost]
         if not removable:
@@ -106,15 +106,13 @@ class AdmissionOperator:
             others = [other.name for other in self._state.world.running() if other is not machine]
             self._state.remove(removable, self._rng.choice(others or [machine.name]), self._rng)
 
-    def _recommended_removals(self) -> set[str]:
-        """Returns the members whose removal `weaveipam check` recommends on any daemon."""
-        checks = [machine.show(GetCheck()) for machine in self._state.world.running()]
-        details = [
-            problem.detail for check in checks if isinstance(check, Check) for problem in check.problems
-        ]
-        return {
-            name for detail in details for names in REMOVE_COMMAND.findall(detail) for name in names.split()
-        }
+
+def _recommended_removals(machines: Iterable[Machine]) -> list[str]:
+    """Returns the sorted members whose removal `weaveipam check` recommends on any of the `machines`."""
+    checks = [machine.show(GetCheck()) for machine in machines if machine.running]
+    details = [problem.detail for check in checks if isinstance(check, Check) for problem in check.problems]
+    commands = [names for detail in details for names in REMOVE_COMMAND.findall(detail)]
+    return sorted({name for names in commands for name in names.split()})
 
 
 def _silent_electors(why_not_ready: str) -> list[str]:
@@ -217,6 +215,10 @@ class Removal:
                 return
             case Refusal():
                 self.waiting_for = response.detail
+                if "takes no part in decisions" in response.detail:
+                    # A restarted elector accepts only a removal that includes the electors that it waits for.
+                    for name in _recommended_removals([self._world.machines[self._at]]):
+                        self._include(name)
                 self._switch_daemon(1.0)
             case _:
                 self._switch_daemon(SWITCH_CHANCE)

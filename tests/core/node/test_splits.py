@@ -7,11 +7,13 @@ from dataclasses import replace
 import pytest
 
 from ring.address import Range
+from ring.ring import Peer
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.requests.allocation import Allocate, Lookup, Want
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
+from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool, PoolChanged
 from weaveipam.core.protocol.values import Allocation, Pool
 
@@ -121,6 +123,27 @@ def test_a_long_sync_wait_keeps_a_restored_elector_from_voting() -> None:
     assert "next-life" in it.events("b")
     assert "decisions-split" not in it.events()
     assert config(it, "a") == config(it, "b") == config(it, "c")
+
+
+def test_an_elector_that_waits_for_an_earlier_identity_advises_its_removal() -> None:
+    """An earlier identity cannot be checked, so the rejection has the removal that ends the wait instead."""
+    it = formed()
+    earlier = config(it, "b").electors[0]
+    it.crash("a")
+    it.crash("b")
+    it.hosts["a"].disk = {}
+    it.hosts["a"].peer = Peer("a", earlier.incarnation + 1)
+    start(it, "b", DAY_S)
+    it.start("a")
+    it.run(10)
+    detail = it.answer("b", ChangePool("green", None, GREEN)).detail
+
+    assert "weaveipam check" not in detail
+    assert detail.endswith(f"from an earlier identity, run weaveipam peer remove {earlier}")
+
+    it.answer("b", RemovePeers((str(earlier),)))
+    it.run(10)
+    create(it, "b", GREEN)
 
 
 def test_a_second_restart_does_not_hide_the_restore() -> None:

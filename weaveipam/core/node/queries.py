@@ -188,14 +188,18 @@ class Queries:
 
     def _why_no_vote(self, now: float) -> str:
         """Explains why a serving daemon does not take part in decisions yet, and what the operator can do."""
-        rollback = self._manager.rollback
-        names = listed([display_name(peer, self._gossip.members) for peer in sorted(rollback.unheard)])
-        return (
+        rollback, members = self._manager.rollback, self._gossip.members
+        names = listed([display_name(peer, members) for peer in sorted(rollback.unheard)])
+        why = (
             f"{self._me.name} takes no part in decisions for {max(0.0, rollback.doubt_until - now):.0f} s "
-            f"more, because it cannot tell whether its disk has all its votes until {names} responds. "
-            f"Run weaveipam check on {names}, or restart {self._me.name} with --sync-wait 5 if its disk was "
-            "not restored"
+            f"more, because it cannot tell whether its disk has all its votes until {names} responds"
         )
+        restart = f"restart {self._me.name} with --sync-wait 5 if its disk was not restored"
+        if not any(is_earlier(peer, members) for peer in rollback.unheard):
+            return f"{why}. Run weaveipam check on {names}, or {restart}"
+        why = f"{why}. An earlier identity never responds, so wait, or {restart}"
+        advice = self.advice(rollback.unheard)
+        return f"{why}. Alternatively, {advice}" if advice else why
 
     def advice(self, subjects: Collection[Peer]) -> str:
         """Returns advice for an operator about unresponsive members, or "" if all in `subjects` respond."""

@@ -99,6 +99,26 @@ def test_an_earlier_life_is_removed_when_nobody_needs_what_it_gave(stage_of: Sta
     assert not any(client.machine is machine for client in stage.clients.active.values())
 
 
+def test_a_rejected_removal_is_extended(stage_of: StageOf) -> None:
+    """If a restarted elector rejects a removal because it waits for a lost identity, that one is added."""
+    stage = stage_of(4)
+    stage.fault_state.wait_for_members()
+    stage.burst(8, stage.names)
+    stage.run(5.0)
+    stage.kill("n1", "n2")
+    stage.lose("n4")
+    begin_anew(stage, "n3")
+    stage.start("n1", "n2")
+    stage.run(15.0)
+    stage.kill("n3")  # only daemons that reject the removal remain
+    removal = stage.fault_state.remove(["n4"], "n1", Random(1))
+    stage.run(0.1)
+    assert "takes no part in decisions" in removal.waiting_for
+    stage.run(30.0)
+
+    assert removal.done, removal.waiting_for
+
+
 def add_unheard(stage: SimulatedStage, name: str) -> None:
     """Starts a new machine that is isolated from all others."""
     stage.world.network.cut([name], list(stage.names))

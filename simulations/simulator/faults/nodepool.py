@@ -13,7 +13,14 @@ from simulations.simulator.facts import RemovalRequested, Removed
 from simulations.simulator.faults.host_faults import FaultState
 from simulations.simulator.world.clock import WALL_EPOCH_S
 from simulations.simulator.world.machine import Machine, RequestResult
-from weaveipam.controller.nodes.removal import Bindings, MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner
+from weaveipam.controller.nodes.removal import (
+    Bindings,
+    DecisionInfo,
+    MemberInfo,
+    NodeInfo,
+    RemovalPlan,
+    RemovalPlanner,
+)
 from weaveipam.controller.nodes.survivors import survivors_of
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
 from weaveipam.core.protocol.requests import Request
@@ -43,6 +50,8 @@ class NodePool:
         self._leader = ""
         self._needs_survivors = False
         """Whether a daemon has asked for the list of surviving members, which it needs after quorum loss."""
+        self._awaited: dict[str, list[str]] = {}
+        """For each closed identity, the identities that its addresses wait for."""
         self._removal_planner = RemovalPlanner()
         self._check()
 
@@ -93,6 +102,7 @@ class NodePool:
             self._bindings,
             self._world.now,
             (WALL_EPOCH_S + self._world.now) * INCARNATION_RATE,
+            DecisionInfo(awaited=self._awaited),
         )
         self._bindings = plan.bindings
         self._execute_plan(leader, plan, members)
@@ -129,6 +139,11 @@ class NodePool:
         progress = None if result is None else result.response
         if isinstance(progress, DecisionProgress):
             self._needs_survivors = progress.needs_survivors or (self._needs_survivors and bool(self.pending))
+            self._awaited = {
+                str(peer): [*map(str, reclaim.awaited)]
+                for reclaim in progress.reclaims
+                for peer in reclaim.closed
+            }
             self._record_removals({peer.name for peer in progress.removed})
 
     def _record_removals(self, names: Collection[str]) -> None:

@@ -8,6 +8,7 @@ from weaveipam.controller.nodes.removal import (
     CLOCK_SKEW_S,
     GRACE_S,
     SETTLED_S,
+    DecisionInfo,
     MemberInfo,
     NodeInfo,
     RemovalPlan,
@@ -36,6 +37,7 @@ class Cluster:
         self.nodes = {name: node(name) for name in names}
         self.members = {name: member(name) for name in names}
         self.bindings: dict[str, str] = {}
+        self.awaited: dict[str, list[str]] = {}
         self.now = 0.0
         self.planner = RemovalPlanner(outside=outside)
         self.check()
@@ -44,7 +46,12 @@ class Cluster:
         """Lets time pass, and returns the next plan."""
         self.now += after_s
         plan = self.planner.plan(
-            tuple(self.members.values()), tuple(self.nodes.values()), self.bindings, self.now, LONG_AFTER_S
+            tuple(self.members.values()),
+            tuple(self.nodes.values()),
+            self.bindings,
+            self.now,
+            LONG_AFTER_S,
+            DecisionInfo(awaited=self.awaited),
         )
         self.bindings = dict(plan.bindings)
         return plan
@@ -319,6 +326,38 @@ def test_a_removal_that_waits_shortens_no_grace_time() -> None:
     assert ["e", "f"] == cluster.removed(1)
 
 
+@pytest.mark.parametrize(("awaited", "removed"), [("f", "ef"), ("df", "e")])
+def test_a_grace_period_is_shortened_only_if_that_helps(awaited: str, removed: str) -> None:
+    """A node in repair matters to an overdue removal only if that removal waits for the node."""
+    cluster = Cluster("abcdef")
+    del cluster.nodes["e"]
+    cluster.dies("d", "e")
+    assert ["e"] == cluster.removed(2 * GRACE_S - 1)
+    del cluster.nodes["f"]
+    cluster.dies("f")
+    cluster.awaited = {member("e").identity: [member(name).identity for name in awaited]}
+
+    assert ["e"] == cluster.removed(0)
+    assert [*removed] == cluster.removed(1)
+
+
+@pytest.mark.parametrize(
+    ("strays", "is_announced", "removed"), [("bc", True, ["d"]), ("bc", False, []), ("abc", True, [])]
+)
+def test_announced_deletions_delay_no_removal(strays: str, is_announced: bool, removed: list[str]) -> None:
+    """Some daemons may outlive their Nodes by a grace period, if an autoscaler announced the deletions."""
+    cluster = Cluster()
+    del cluster.nodes["d"]
+    cluster.dies("d")
+    cluster.nodes.update((name, node(name, is_leaving=is_announced)) for name in strays)
+    cluster.removed(GRACE_S - 1)
+    for name in strays:
+        del cluster.nodes[name]
+
+    assert removed == cluster.removed(GRACE_S - 1)
+    assert [] == cluster.removed(1)
+
+
 def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:
     """The taint also works for a re-registered Node on which no daemon was seen, as the host is then off."""
     cluster = Cluster()
@@ -336,7 +375,9 @@ def test_daemons_from_before_a_restart_are_unknown_too() -> None:
     """
     cluster = Cluster()
     facts = (tuple(cluster.members.values()), tuple(cluster.nodes.values()), cluster.bindings)
-    plans = [cluster.planner.plan(*facts, now, LONG_AFTER_S, absent=["x#01"]) for now in (0, GRACE_S)]
+    plans = [
+        cluster.planner.plan(*facts, now, LONG_AFTER_S, DecisionInfo(absent=["x#01"])) for now in (0, GRACE_S)
+    ]
 
     assert [(), ("x#01",)] == [plan.unknown for plan in plans]
 
@@ -355,6 +396,9 @@ def test_a_new_controller_hurries_only_after_most_electors(
     planner = RemovalPlanner() if is_new else cluster.planner
     facts = (tuple(cluster.members.values()), tuple(cluster.nodes.values()), cluster.bindings)
     named = [cluster.members[name].identity for name in electors]
-    plans = [planner.plan(*facts, now, LONG_AFTER_S, electors=named) for now in (0, left_s - 1, left_s)]
+    plans = [
+        planner.plan(*facts, now, LONG_AFTER_S, DecisionInfo(electors=named))
+        for now in (0, left_s - 1, left_s)
+    ]
 
     assert [0, 0, 2] == [len(plan.remove) for plan in plans]

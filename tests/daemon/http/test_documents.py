@@ -23,7 +23,12 @@ from weaveipam.core.protocol.requests.conflicts import (
     LentRange,
     Resolution,
 )
-from weaveipam.core.protocol.requests.membership import DecisionProgress, LeaveProgress, PlannedTransfer
+from weaveipam.core.protocol.requests.membership import (
+    DecisionProgress,
+    LeaveProgress,
+    PendingReclaim,
+    PlannedTransfer,
+)
 from weaveipam.core.protocol.requests.pools import NetworkChanged, Networks, NetworkView, PoolList, PoolUse
 from weaveipam.core.protocol.requests.settings import Keyring, KeyView
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, RingView, Status
@@ -254,6 +259,7 @@ ANSWERS: list[tuple[Response, object]] = [
             detail="a sentence",
             electors=(Peer("n2", 1),),
             removed=(Peer("n1", 1),),
+            reclaims=(PendingReclaim((PEER,), (Peer("n2", 1),)),),
         ),
         {
             "decisions": 3,
@@ -269,6 +275,12 @@ ANSWERS: list[tuple[Response, object]] = [
             "advice": "",
             "stalled": "",
             "needs_survivors": False,
+            "reclaims": [
+                {
+                    "closed": [{"name": "n1", "incarnation": "00000000000000ab"}],
+                    "awaited": [{"name": "n2", "incarnation": "0000000000000001"}],
+                }
+            ],
         },
     ),
     (

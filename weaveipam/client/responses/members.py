@@ -39,6 +39,15 @@ class Member(Identity):
     """The IP addresses of the member's node. Empty unless Services are enabled."""
 
 
+class PendingReclaim(TypedDict):
+    """Daemons whose removal is decided, and whose addresses wait for the same members."""
+
+    closed: list[Identity]
+    """The daemons that are being removed."""
+    awaited: list[Identity]
+    """The unreachable members that must respond or be removed before the addresses are reclaimed."""
+
+
 class RollCall(TypedDict):
     """The progress of decisions, such as removals and pool changes."""
 
@@ -63,10 +72,9 @@ class RollCall(TypedDict):
     absent: list[Identity]
     """The unreachable members that have not left, and whose removal is not decided."""
     closed: list[Identity]
-    """
-    The daemons in `fenced` whose removal is decided. Their addresses are reclaimed when all members in
-    `awaited` have responded.
-    """
+    """The daemons in `fenced` whose removal is decided, but whose addresses are not reclaimed yet."""
+    reclaims: list[PendingReclaim]
+    """The daemons in `closed`, grouped by the members that they wait for."""
     advice: str
     """What to do about the dead members in `awaited`. Empty if there are none."""
     stalled: str

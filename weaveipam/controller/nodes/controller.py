@@ -32,6 +32,7 @@ from weaveipam.controller.nodes.old_pods import pods_of
 from weaveipam.controller.nodes.registrations import Registrations, with_registered
 from weaveipam.controller.nodes.removal import (
     GRACE_S,
+    DecisionInfo,
     MemberInfo,
     NodeInfo,
     RemovalPlan,
@@ -230,7 +231,11 @@ class NodeController:
         electors = identities(progress["electors"])
         known_identities = {*find_unbound(members, {}, stored.unbound), *absent}
         bound = with_registered(stored.bindings, stored.registered, known_identities)
-        return self._planner.plan(members, nodes, bound, now, wall_s, absent=absent, electors=electors)
+        awaited: dict[str, Collection[str]] = {}
+        for reclaim in progress.get("reclaims", ()):
+            awaited |= dict.fromkeys(identities(reclaim["closed"]), identities(reclaim["awaited"]))
+        decisions = DecisionInfo(absent=absent, electors=electors, awaited=awaited)
+        return self._planner.plan(members, nodes, bound, now, wall_s, decisions)
 
     async def _find_survivors(
         self,

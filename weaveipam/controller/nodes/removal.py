@@ -9,7 +9,8 @@ which it runs. A daemon is removed only if all of the following hold:
   host that has registered again, so the removal waits until a daemon runs on it.
 - The daemon has been unreachable for the whole grace period.
 - The API server can be trusted. A running daemon without a Node object is a *stray*. If there are several
-  strays, or only strays, this may be the wrong API server or one that was restored from a backup.
+  strays, or only strays, this may be the wrong API server or one that was restored from a backup. A
+  stray whose Node was seen to be leaving counts as one of several only after a grace period.
 
 A Node can also run a new identity, because its host has lost the daemon's disk. A host runs only one daemon,
 so the earlier identity is permanently gone. Its pods may still be running, though, so the caller removes it
@@ -102,6 +103,22 @@ class MemberInfo(NamedTuple):
         return (int(self.incarnation, 16) >> _INCARNATION_RANDOM_BITS) / 1000
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DecisionInfo:
+    """The parts of a daemon's decision progress that removals depend on."""
+
+    absent: Collection[str] = ()
+    """The unreachable identities. The membership view can lack some, because it has one for each name."""
+    electors: Collection[str] = ()
+    """The identities of the electors (voting members)."""
+    awaited: Mapping[str, Collection[str]] = field(default_factory=dict)
+    """
+    For each identity whose removal is decided, the identities that its addresses wait for.
+
+    Any other removal is assumed to wait for all unreachable identities.
+    """
+
+
 Bindings = Mapping[str, str]
 """The UID of the Node object on which each daemon runs, by identity."""
 
@@ -145,7 +162,7 @@ class RemovalPlan:
 
 @dataclass(slots=True)
 class RemovalPlanner:
-    """Plans removals. Between plans, it only remembers when each grace period began."""
+    """Plans removals. Between plans, it remembers only the grace periods and the announced deletions."""
 
     grace_s: float = GRACE_S
     outside: Sequence[str] = ()
@@ -158,6 +175,8 @@ class RemovalPlanner:
     """When each unreachable identity was first found to be unreachable."""
     _stray_since: dict[str, float] = field(default_factory=dict)
     """When each running daemon was first seen without a Node object, by identity."""
+    _announced: set[str] = field(default_factory=set)
+    """The UIDs of the Nodes that are leaving, or that were leaving before their daemons became strays."""
     _is_first: bool = True
 
     def plan(
@@ -167,9 +186,7 @@ class RemovalPlanner:
         bindings: Bindings,
         now: float,
         wall_s: float,
-        *,
-        absent: Collection[str] = (),
-        electors: Collection[str] = (),
+        decisions: DecisionInfo | None = None,
     ) -> RemovalPlan:
         """
         Returns the next steps for the current members and Nodes.
@@ -181,10 +198,9 @@ class RemovalPlanner:
                 that both are lost or restored together.
             now: The monotonic time, in seconds.
             wall_s: The current time, as a Unix timestamp.
-            absent: The unreachable identities that the daemon reports separately, because `members` has
-                only one identity for each name.
-            electors: The identities of the electors (voting members).
+            decisions: What the local daemon reports about decisions, if it was asked.
         """
+        decisions = decisions or DecisionInfo()
         by_uid = {node.uid: node for node in nodes}
         inside = [member for member in members if not self._is_outside(member.name)]
         reachable = {member.identity for member in inside if member.is_reachable}
@@ -193,24 +209,17 @@ class RemovalPlanner:
             identity for identity in sorted(bound.keys() - reachable) if not self._is_outside(identity)
         ]
         gone = [identity for identity in bound_unreachable if _is_gone(bound[identity], by_uid)]
-        if self._is_first and not electors_suffice(gone, electors):
+        if self._is_first and not electors_suffice(gone, decisions.electors):
             self._gone_since = self._backdated_start_times(members, now)
         self._gone_since, self._is_first = _start_times(self._gone_since, gone, now), False
         earlier = _replaced_identities(bound_unreachable, reachable, by_uid, bound)
         self._replaced_since = _start_times(self._replaced_since, earlier, now)
-        unreachable = _unreachable_identities(members, {*absent, *bound_unreachable})
+        unreachable = _unreachable_identities(members, {*decisions.absent, *bound_unreachable})
         self._down_since = _start_times(self._down_since, unreachable, now)
         # Check that this API server has the Nodes of the running daemons.
         strays = _strays(inside, by_uid, bound)
-        self._stray_since = _start_times(self._stray_since, [member.identity for member in strays], now)
-        if _too_many_strays(strays, reachable):
-            # This can be temporary. Several hosts may just have been powered off, for example when nodes are
-            # replaced in batches.
-            lasting = [stray for stray in strays if now >= self._stray_since[stray.identity] + self.grace_s]
-            if not _too_many_strays(lasting, reachable):
-                return RemovalPlan(bindings=bound)
-            self._gone_since.clear()
-            return RemovalPlan(bindings=bound, events=(_strays_event(sorted(it.name for it in lasting)),))
+        if (refusal := self._distrust(strays, reachable, nodes, bound, now)) is not None:
+            return refusal
         removable = _without_returning_hosts(gone, nodes, bound)
         removed = [member.identity for member in members if member.is_removed and member.identity in bindings]
         stuck = sorted({*self._overdue(self._down_since, now)}.difference(removable, earlier))
@@ -219,7 +228,7 @@ class RemovalPlanner:
         stuck_inside = [identity for identity in stuck if not self._is_outside(identity)]
         return RemovalPlan(
             bindings=bound,
-            remove=self._due_for_removal(removable, now, is_blocked=len(unreachable) > len(removable)),
+            remove=self._due_for_removal(removable, unreachable, decisions.awaited, now),
             earlier=self._overdue(self._replaced_since, now),
             leaving=leaving,
             events=removed_events(removed),
@@ -230,6 +239,29 @@ class RemovalPlanner:
             outside=tuple(filter(self._is_outside, stuck)),
             is_steady=not (unreachable or strays or leaving or removed) and reachable <= bound.keys(),
         )
+
+    def _distrust(
+        self,
+        strays: Collection[MemberInfo],
+        reachable: Collection[str],
+        nodes: Collection[NodeInfo],
+        bound: Bindings,
+        now: float,
+    ) -> RemovalPlan | None:
+        """Returns a plan that removes nothing if the strays discredit the API server, and otherwise None."""
+        self._stray_since = _start_times(self._stray_since, [stray.identity for stray in strays], now)
+        self._announced.intersection_update(bound.get(stray.identity) for stray in strays)
+        self._announced.update(node.uid for node in nodes if node.is_leaving)
+        lasting = {stray for stray in strays if now >= self._stray_since[stray.identity] + self.grace_s}
+        if _too_many_strays(lasting, reachable):
+            self._gone_since.clear()
+            return RemovalPlan(bindings=bound, events=(_strays_event(sorted(it.name for it in lasting)),))
+        # The hosts of new strays may just have been powered off, so there is no event yet. Under a busy
+        # autoscaler there are always some, so those whose deletion was announced do not count.
+        unexpected = lasting.union(it for it in strays if bound.get(it.identity) not in self._announced)
+        if len(unexpected) > STRAYS_MAX or 0 < len(strays) == len(reachable):
+            return RemovalPlan(bindings=bound)
+        return None
 
     def _backdated_start_times(self, members: Collection[MemberInfo], now: float) -> dict[str, float]:
         """
@@ -242,18 +274,27 @@ class RemovalPlanner:
         dead = (member for member in members if member.state == "dead")
         return {member.identity: now - min(member.in_state_s, self.grace_s) for member in dead}
 
-    def _due_for_removal(self, removable: Sequence[str], now: float, *, is_blocked: bool) -> tuple[str, ...]:
+    def _due_for_removal(
+        self,
+        removable: Sequence[str],
+        unreachable: Collection[str],
+        awaited: Mapping[str, Collection[str]],
+        now: float,
+    ) -> tuple[str, ...]:
         """
         Returns the identities whose grace period is over, or all of them once one has waited twice as long.
 
-        A removal waits for every unreachable daemon that it does not include. In a large cluster, Nodes may
-        be deleted so often that some grace period is always running, which would block removals forever.
+        A removal waits for the unreachable daemons that it does not include, except those that were marked as
+        absent early enough. In a large cluster, Nodes may be deleted so often that some grace period is
+        always running, which would block removals forever.
 
-        `is_blocked` means that the members also wait for a daemon that will not be removed, so shortening the
-        grace periods would not help.
+        A removal that also waits for a daemon that will not be removed does not count, because shortening the
+        grace periods would not help it.
         """
-        longest_s = now - min((self._gone_since[identity] for identity in removable), default=now)
-        required_s = 0.0 if longest_s >= 2 * self.grace_s and not is_blocked else self.grace_s
+        staying = set(unreachable).difference(removable)
+        unblocked = (it for it in removable if staying.isdisjoint(awaited.get(it, unreachable)))
+        longest_s = now - min((self._gone_since[identity] for identity in unblocked), default=now)
+        required_s = 0.0 if longest_s >= 2 * self.grace_s else self.grace_s
         return tuple(identity for identity in removable if now >= self._gone_since[identity] + required_s)
 
     def _overdue(self, since: Mapping[str, float], now: float) -> tuple[str, ...]:

@@ -25,9 +25,10 @@ import math
 from collections.abc import Collection, Iterable, Mapping
 from random import Random
 
-from ring.ring import Peer, Ring
+from ring.ring import Peer, Ring, Run
 from weaveipam.core.decisions.names import owners_of
 from weaveipam.core.protocol.decisions import Absence, ClusterConfig
+from weaveipam.core.protocol.requests.membership import PendingReclaim
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.settings import AllocationSettings
@@ -88,6 +89,30 @@ def reclaimable_members(
     return frozenset(closed).difference(
         run.owner for run in runs if not rules.postdates_marks(run, marked_at)
     )
+
+
+def pending_reclaims(
+    silent: Collection[Peer], config: ClusterConfig, rings: Mapping[RingId, Ring]
+) -> tuple[PendingReclaim, ...]:
+    """Groups the closed members by the `silent` members that keep them out of `reclaimable_members`."""
+    if not config.closed:
+        return ()
+    closed, since = frozenset(config.closed), config.absent_since
+    oldest: dict[Peer, Run] = {}
+    for run in (run for ring in rings.values() for run in ring if run.owner in closed):
+        if run.owner not in oldest or run.token < oldest[run.owner].token:
+            oldest[run.owner] = run
+
+    def waits_for(owner: Peer, member: Peer) -> bool:
+        if member not in since:
+            return True
+        return owner in oldest and not RULES.postdates_marks(oldest[owner], since[member])
+
+    groups: dict[frozenset[Peer], list[Peer]] = {}
+    for owner in sorted(closed):
+        awaited = frozenset(member for member in silent if waits_for(owner, member))
+        groups.setdefault(awaited, []).append(owner)
+    return tuple(PendingReclaim(tuple(owners), tuple(sorted(awaited))) for awaited, owners in groups.items())
 
 
 def owners_sharing_with_unreachable(

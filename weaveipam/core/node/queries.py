@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from ring.ring import Peer
 from weaveipam import __version__
+from weaveipam.core.decisions.absences import pending_reclaims
 from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.decisions.obstacles import RemovalAdvisor, is_earlier, quorum_problems, unremoved
 from weaveipam.core.forming.formation import Formation
@@ -310,6 +311,8 @@ class Queries:
         removed = tuple(self._removed(query.names))
         view = replace(self._decisions.view(now), removed=removed)
         view = self._with_advice(view, now, is_removal=bool(query.names))
+        acceptor = self._decisions.acceptor
+        view = replace(view, reclaims=pending_reclaims(view.absent, acceptor.state.config, acceptor.rings))
         running = [peer for name in query.names for peer in self._still_running(name, removed, view.fenced)]
         if not running:
             return view

@@ -234,6 +234,10 @@ def _decision_progress(progress: DecisionProgress) -> responses.RollCall:
         "removed": [*map(identity, progress.removed)],
         "absent": [*map(identity, progress.absent)],
         "closed": [*map(identity, progress.closed)],
+        "reclaims": [
+            {"closed": [*map(identity, reclaim.closed)], "awaited": [*map(identity, reclaim.awaited)]}
+            for reclaim in progress.reclaims
+        ],
         "advice": progress.advice,
         "stalled": progress.stalled,
         "needs_survivors": progress.needs_survivors,

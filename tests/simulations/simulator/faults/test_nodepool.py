@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from simulations.simulator.faults.nodepool import NodePool
+from simulations.simulator.faults.nodepool import GRACE_S, NodePool
 from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -37,3 +37,24 @@ def test_a_node_is_drained_and_deleted(stage_of: Callable[..., SimulatedStage]) 
     stage.run(30)
 
     assert [] == pool.pending
+
+
+@pytest.mark.slow
+def test_a_node_in_repair_blocks_only_earlier_removals(stage_of: Callable[..., SimulatedStage]) -> None:
+    """While Nodes keep being deleted, a marked member blocks only the removal of one that failed with it."""
+    stage = stage_of(9)
+    pool = NodePool(stage.fault_state)
+    stage.run(10)
+    stage.kill("n1")
+    pool.delete(["n2"])
+    stage.run(60)
+    for number in range(3, 8):
+        pool.delete([f"n{number}"])
+        stage.run(0.9 * GRACE_S)
+    view = stage.world.machines["n9"].show(GetDecisionProgress())
+
+    assert "n2" in pool.pending
+    assert "n3" not in pool.pending
+    assert isinstance(view, DecisionProgress)
+    blocked = [it.closed for it in view.reclaims if stage.world.machines["n1"].identity in it.awaited]
+    assert [(stage.world.machines["n2"].identity,)] == blocked

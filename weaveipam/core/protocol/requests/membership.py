@@ -56,6 +56,14 @@ class Quorum:
 
 
 @dataclass(frozen=True, slots=True)
+class PendingReclaim:
+    """Closed members whose addresses wait for the same unreachable members. Both fields are sorted."""
+
+    closed: tuple[Peer, ...]
+    awaited: tuple[Peer, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class DecisionProgress:
     """The response to `RemovePeers`, `ReplaceElectors` and `GetDecisionProgress`."""
 
@@ -86,6 +94,8 @@ class DecisionProgress:
     needs_survivors: bool = False
     """Whether a removal is waiting for a request that correctly lists all remaining daemons."""
     quorum: Quorum | None = None
+    reclaims: tuple[PendingReclaim, ...] = ()
+    """The members in `closed`, grouped by the unreachable members that may have received their addresses."""
 
 
 @dataclass(frozen=True, slots=True)

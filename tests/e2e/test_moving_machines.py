@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster
 from simulations.testbeds.hosts.conflist import Attachment, addresses_of, call_plugin
 
@@ -57,3 +58,12 @@ def test_a_machine_migrates(hosts: Hosts, first: str, left: str) -> None:
 
     hosts.call("DEL", left, pods[left])
     assert address == hosts.call("ADD", "c", "virt-launcher-vm1-klmno")
+
+
+def test_a_migration_is_no_duplicate(hosts: Hosts) -> None:
+    """`check --all` is quiet while both pods of a machine have its address."""
+    assert hosts.call("ADD", "a", SOURCE) == hosts.call("ADD", "b", TARGET)
+
+    check = forks.run("--socket", hosts.cluster.daemons["c"].socket, "check", "--all")
+
+    assert 0 == check.returncode, check.stdout

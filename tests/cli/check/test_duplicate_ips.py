@@ -32,3 +32,13 @@ def test_addresses_in_use_twice_are_found(chunk_size: int) -> None:
     assert [("block", "k4"), ("block", "k3"), ("k1", "k5")] == pairs
     detail = duplicate_ip_problem(next(find_duplicate_ips(listed))).detail
     assert detail.startswith("10.0.0.17 is in use twice: by block on a and k4 on b.")
+
+
+def test_only_one_shared_name_may_have_an_address_twice() -> None:
+    """The allocations of a migrating machine do not conflict with each other, but do with any other key."""
+    keys = {"a": "name/vm", "b": "shared-name/vm", "c": "shared-name/vm"}
+    machine = [allocation(node, key, "10.0.0.1") for node, key in keys.items()]
+
+    assert not list(find_duplicate_ips(machine))
+    for key in ("key", "shared-name/other", "web"):
+        assert list(find_duplicate_ips([*machine, allocation("d", key, "10.0.0.1")]))

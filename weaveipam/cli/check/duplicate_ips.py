@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 
 from ring.address import parse_range
 from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.core.protocol.keys import is_shared
+from weaveipam.core.protocol.wording import DUPLICATE_ADVICE
 
 SORT_CHUNK_SIZE = 100_000
 """How many addresses are sorted in memory at a time (about 50 MB). Each full chunk is spilled to a file."""
@@ -35,7 +37,7 @@ def find_duplicate_ips(
     allocations: Iterable[Mapping[str, Any]], chunk_size: int = SORT_CHUNK_SIZE
 ) -> Iterator[tuple[RangeUse, RangeUse]]:
     """
-    Yields the pairs of allocations that share an address.
+    Yields the pairs of allocations that have the same address, except those of a migrating virtual machine.
 
     This uses an external merge sort over chunks of `chunk_size` addresses, so that memory use does not grow
     with the size of the cluster.
@@ -56,16 +58,19 @@ def find_duplicate_ips(
         for line in heapq.merge(*chunks):
             use = RangeUse(*json.loads(line))
             # The first two fields are the network and the IP family.
-            if furthest is not None and furthest[:2] == use[:2] and use.first <= furthest.last:
+            if furthest is None or furthest[:2] != use[:2]:
+                furthest = use
+                continue
+            if use.first <= furthest.last and not is_shared(furthest.key, use.key):
                 yield furthest, use
-            if furthest is None or furthest[:2] != use[:2] or use.last > furthest.last:
+            if use.last > furthest.last:
                 furthest = use
 
 
 def duplicate_ip_problem(uses: Sequence[RangeUse]) -> ClusterProblem:
     """Returns the `in-use-twice` problem for a pair from `find_duplicate_ips`."""
     users = " and ".join(f"{use.key} on {use.node}" for use in uses)
-    detail = f"{uses[-1].range} is in use twice: by {users}. Release one of them: weaveipam release --help"
+    detail = f"{uses[-1].range} is in use twice: by {users}. {DUPLICATE_ADVICE}"
     return ClusterProblem("in-use-twice", detail, uses[-1].range, nodes=tuple(use.node for use in uses))
 
 

@@ -21,6 +21,10 @@ _SIMILARITY_MIN = 0.8
 """The minimum similarity, from 0 to 1, at which a name counts as a misspelling of another."""
 _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
+DUPLICATE_ADVICE = (
+    "Recreate one of the two pods, or give one of the machines another address. Release a key only after its "
+    "holder has stopped using the address"
+)
 
 
 def unreachable_causes(port: str = "6783") -> str:

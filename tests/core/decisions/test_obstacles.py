@@ -91,7 +91,7 @@ def test_all_silent_identities_are_one_problem() -> None:
     )
     assert "No node can allocate 60 addresses meanwhile. Run weaveipam check on c, d." in problem.detail
     assert problem.detail.endswith(f"run weaveipam peer remove {B} c d --survivors b,me")
-    assert f". Remove {B}." in advisor(members((B2, MemberState.ALIVE))).problems({B: 1})[0].detail
+    assert ". Restart any pods that " in advisor(members((B2, MemberState.ALIVE))).problems({B: 1})[0].detail
 
 
 def test_the_command_is_one_for_a_shell() -> None:

@@ -9,9 +9,11 @@ import pytest
 
 from simulations.simulator.releases import PREVIOUS
 from support.cluster import Cluster, MakeCluster, MakePool
+from weaveipam.core.gossip.versions import INCOMPATIBLE_S
 from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
 from weaveipam.core.protocol.effects import HangUp, Report
 from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
 from weaveipam.core.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
@@ -89,6 +91,37 @@ def test_a_daemon_of_0_6_is_refused(cluster: MakeCluster, make_pool: MakePool) -
     }
     assert made.states("b")["a"] is MemberState.DEAD
     assert made.status("a").members_alive == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_a_skipped_release_is_no_reason_for_a_removal(
+    cluster: MakeCluster, make_pool: MakePool, *, is_upgraded: bool
+) -> None:
+    """`check` blames the release and advises no removal, until the member is upgraded or stays silent."""
+
+    def problems() -> str:
+        check = made.ask("a", GetCheck())
+        assert isinstance(check, Check)
+        return " ".join(problem.detail for problem in check.problems)
+
+    made = three(cluster, make_pool, 4, PRODUCT)
+    made.crash("a")
+    start(made, "a", WIRE_VERSION, PRODUCT)
+    made.run(30)
+    assert "one of 0.3.0 to 0.6.0 on b, c" in problems()
+    assert "peer remove" not in problems()
+    assert "firewall" not in problems()
+
+    for name in "bc":
+        made.crash(name)
+        if is_upgraded:
+            start(made, name, WIRE_VERSION, PRODUCT)
+            made.run(3)
+            made.crash(name)
+    made.run(30 if is_upgraded else INCOMPATIBLE_S + 1)
+    assert "0.6.0" not in problems()
+    assert "peer remove b c" in problems()
 
 
 def test_the_first_packets_of_0_7_are_read(cluster: MakeCluster, make_pool: MakePool) -> None:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
@@ -24,7 +24,14 @@ from weaveipam.core.protocol.messages.voting import Declined, Objection
 from weaveipam.core.protocol.name_pools import describe_address_range
 from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, short_count, unreachable_causes
+from weaveipam.core.protocol.wording import (
+    REMOVAL_RISK,
+    UPGRADE_ADVICE,
+    describe_incompatible,
+    listed,
+    short_count,
+    unreachable_causes,
+)
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 
@@ -164,6 +171,12 @@ class RemovalAdvisor:
     membership: MembershipView
     on_kubernetes: bool = False
     """Whether the controller removes daemons. If so, the advice refers to Nodes and to `weaveipam check`."""
+    incompatible: Mapping[str, str] = field(default_factory=dict)
+    """
+    The release of each silent member that is running an incompatible one, by name.
+
+    While there are any, the advice is to upgrade, because a removal would have to include running members.
+    """
 
     def advice(self, identities: Collection[Peer]) -> str:
         """
@@ -210,22 +223,31 @@ class RemovalAdvisor:
             effect = f"No node can allocate {short_count(sum(owned.values()))} addresses"
         else:
             effect = "Removals may be blocked" if self.state.config.by_majority else "Decisions are blocked"
-        sentences = [cause, f"{effect} meanwhile", self._first_step(down, earlier)]
+        sentences = [cause, f"{effect} meanwhile", *self._list_steps(down, earlier)]
+        detail = ". ".join(text[0].upper() + text[1:] for text in sentences)
+        return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
+
+    def _list_steps(self, down: Collection[Peer], earlier: Collection[Peer]) -> list[str]:
+        """Returns the sentences of a problem that say what to do."""
+        if self.incompatible:
+            return [describe_incompatible(self.incompatible), UPGRADE_ADVICE]
+        sentences = [self._first_step(down, earlier)]
         if down and not self.on_kubernetes:
             sentences += self._describe_causes(down)
         if down:
             sentences.append(REMOVAL_RISK)
         if self.silent:
             sentences.append(self._removal_advice())
-        detail = ". ".join(text[0].upper() + text[1:] for text in sentences)
-        return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
+        return sentences
 
     def _first_step(self, down: Collection[Peer], earlier: Collection[Peer]) -> str:
         """Returns the harmless first step that the operator should take."""
         if len(self.silent) > LISTED_IDENTITIES_MAX:
             return "check the network, and the unresponsive daemons"
         if not down:
-            return f"remove {self._format_names(earlier)}" if earlier else "wait a moment"
+            if not earlier:
+                return "wait a moment"
+            return f"restart any pods that still have addresses from {self._format_names(earlier)}"
         if self.on_kubernetes:
             return f"run weaveipam check on this node for advice about {self._format_names(down)}"
         return f"run weaveipam check on {self._format_names(down)}"
@@ -248,6 +270,8 @@ class RemovalAdvisor:
 
     def _describe_options(self) -> str:
         """Returns what the operator can do: first check the unresponsive daemons, and then remove them."""
+        if self.incompatible:
+            return f"{describe_incompatible(self.incompatible)}; {UPGRADE_ADVICE}"
         down = [peer for peer in self.silent if not is_earlier(peer, self.membership)]
         if len(self.silent) > LISTED_IDENTITIES_MAX:
             many = f"{len(self.silent)} members are not responding"

@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
+from ring.ring import Peer
 from weaveipam.core.protocol.codec import PacketCodec, Wire
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.messages import Header
@@ -27,6 +28,8 @@ REPORT_INTERVAL_S = 60.0
 """The interval in which each name is reported at most once, in seconds."""
 REPORTS_MAX = 16
 """The most names that are reported per interval."""
+INCOMPATIBLE_S = 600.0
+"""Seconds after its last packet for which a peer with an incompatible release is assumed to be running."""
 _OLD_RELEASES = {1: "0.1.0", 2: "0.1.0", 3: "0.2.0", 4: "one of 0.3.0 to 0.6.0"}
 """The releases that cannot share a cluster with this one, by their highest wire version."""
 
@@ -37,6 +40,8 @@ class Versions:
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._codecs: dict[Endpoint, PacketCodec] = {}
+        self._incompatible: dict[Peer, tuple[str, float]] = {}
+        """The release of each incompatible peer, and the time of its last packet. The oldest comes first."""
         self._may_reply = _rate_limiter(REPLY_INTERVAL_S, REPLIES_MAX)
         self._may_report = _rate_limiter(REPORT_INTERVAL_S, REPORTS_MAX)
 
@@ -48,8 +53,21 @@ class Versions:
         """Returns whether a packet from this endpoint has revealed its version."""
         return target in self._codecs
 
+    def incompatible_releases(self) -> dict[Peer, str]:
+        """Returns the peers whose last packet was incompatible, each with a description of its release."""
+        return {peer: release for peer, (release, _) in self._incompatible.items()}
+
+    def expire(self, now: float) -> None:
+        """Forgets the incompatible peers that have fallen silent, and the oldest beyond `KNOWN_MAX`."""
+        while self._incompatible:
+            peer, (_, heard_at) = next(iter(self._incompatible.items()))
+            if now < heard_at + INCOMPATIBLE_S and len(self._incompatible) <= KNOWN_MAX:
+                return
+            del self._incompatible[peer]
+
     def heard(self, header: Header) -> None:
         """Records the version of a packet's sender."""
+        self._incompatible.pop(header.sender, None)
         wire = self._wire
         is_older = header.max_version < wire.current.version
         self._codecs[header.endpoint] = wire.previous if is_older else wire.current
@@ -68,6 +86,12 @@ class Versions:
         lowest, highest = self._wire.previous.version, self._wire.current.version
         # The sender supports `max_version` and `max_version - 1`, so the two ranges may not overlap.
         is_incompatible = highest < header.max_version - 1 or header.max_version < lowest
+        if is_incompatible:
+            release = "a later release"
+            if header.max_version < lowest:
+                release = _OLD_RELEASES.get(header.max_version, "an earlier release")
+            self._incompatible[header.sender] = release, now
+            self.expire(now)
         if not (self._may_report if is_incompatible else self._may_reply)(header.sender.name, now):
             return False, []
         fields = self._fields(header)

@@ -185,6 +185,7 @@ class Node:
             startup,
             self._joiner,
             splits,
+            packets.versions,
             on_kubernetes=settings.on_kubernetes,
         )
         self._common_options = settings.common_options

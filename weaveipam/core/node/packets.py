@@ -59,7 +59,7 @@ class Packets:
         self._wire = wire
         self._security = security
         self._gossip = gossip
-        self._versions = Versions(wire)
+        self.versions = Versions(wire)
         self._cluster_id = UNFORMED
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """The incremental encoders in progress, by target and number of messages."""
@@ -93,12 +93,12 @@ class Packets:
         content, key = self._security.open(packet)
         header, messages = self._wire.decode_content(content)
         if header.sender != self._me:
-            self._versions.heard(header)
+            self.versions.heard(header)
         return header, messages, key
 
     def handle_unsupported(self, header: Header, now: float) -> tuple[Report | Send, ...]:
         """Returns the reports and the reply, if any, for a packet with an unsupported version."""
-        should_reply, reports = self._versions.handle_unsupported(header, now)
+        should_reply, reports = self.versions.handle_unsupported(header, now)
         return (*reports, *(self.sends(header.endpoint, ()) if should_reply else ()))
 
     def sends(self, target: Endpoint, messages: Sequence[Message], *, stream: bool = False) -> Iterator[Send]:
@@ -121,9 +121,9 @@ class Packets:
                     (target, len(messages)), self._encode_incrementally(target, messages)
                 )
             return
-        packet_codec, current_codec = self._versions.codec_for(target), self._wire.current
+        packet_codec, current_codec = self.versions.codec_for(target), self._wire.current
         entries = [self._encode(packet_codec, message) for message in messages]
-        if all(entries) or self._versions.is_known(target):
+        if all(entries) or self.versions.is_known(target):
             yield from self._pack(target, packet_codec, list(filter(None, entries)), stream=stream)
             return
         # The receiver's version is unknown. Messages that the older version lacks, whose entry is empty, go
@@ -168,7 +168,7 @@ class Packets:
         self, target: Endpoint, messages: Sequence[Message]
     ) -> Iterator[Sequence[Send] | None]:
         """Encodes a large packet incrementally. Yields None after each increment, and finally the packet."""
-        packet_codec, entries = self._versions.codec_for(target), []
+        packet_codec, entries = self.versions.codec_for(target), []
         for count, message in enumerate(messages, 1):
             if isinstance(message, ConfigShare):
                 entries.append((yield from packet_codec.encode_incrementally(message, ENCODE_BATCH)))

@@ -19,6 +19,7 @@ from weaveipam.core.decisions.obstacles import RemovalAdvisor, is_earlier, quoru
 from weaveipam.core.forming.formation import Formation
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.packet_security import PacketSecurity
+from weaveipam.core.gossip.versions import Versions
 from weaveipam.core.node.join import Joiner
 from weaveipam.core.node.splits import Splits
 from weaveipam.core.node.startup import Startup
@@ -85,10 +86,12 @@ class Queries:
         startup: Startup,
         joiner: Joiner,
         splits: Splits,
+        versions: Versions,
         *,
         on_kubernetes: bool,
     ) -> None:
         self._splits = splits
+        self._versions = versions
         self._me = gossip.members.me.peer
         self._gossip = gossip
         self._manager = manager
@@ -115,6 +118,7 @@ class Queries:
 
     def respond(self, query: Query, now: float) -> Response:  # noqa: C901, PLR0912 - a case for each query
         """Returns the response to a query, based on the current state of the node."""
+        self._versions.expire(now)
         match query:
             case GetKeyring():
                 is_removed = self._local.trust.is_removed
@@ -212,7 +216,11 @@ class Queries:
         silent = unremoved(
             self._admitted().union(self._decisions.proposer.attendance.absent(), more), state, members
         )
-        return RemovalAdvisor(frozenset(silent), state, members, self._on_kubernetes)
+        releases = self._versions.incompatible_releases()
+        incompatible = {
+            peer.name: releases[peer] for peer in silent if peer in releases and not is_earlier(peer, members)
+        }
+        return RemovalAdvisor(frozenset(silent), state, members, self._on_kubernetes, incompatible)
 
     def _leave_progress(self, now: float) -> LeaveProgress:
         departure = self._manager.leaver.progress()
@@ -337,6 +345,7 @@ class Queries:
             subjects |= self._removal_targets & advisor.silent
         stalled = self._decisions.why_stalled(now)
         absent, closed = tuple(sorted(advisor.silent)), state.config.closed
+        view = replace(view, incompatible=tuple(advisor.incompatible.items()))
         return replace(view, absent=absent, closed=closed, advice=advisor.advice(subjects), stalled=stalled)
 
     def _still_running(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:

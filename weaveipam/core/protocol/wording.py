@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from itertools import islice
+
+from weaveipam import __version__
 
 NAMED_MAX = 5
 """The most names that a message lists. It only counts the remaining ones."""
@@ -21,6 +23,7 @@ _SIMILARITY_MIN = 0.8
 """The minimum similarity, from 0 to 1, at which a name counts as a misspelling of another."""
 _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
+UPGRADE_ADVICE = "upgrade the older daemons, and do not remove them, because their pods are still running"
 DUPLICATE_ADVICE = (
     "Recreate one of the two pods, or give one of the machines another address. Release a key only after its "
     "holder has stopped using the address"
@@ -31,8 +34,17 @@ def unreachable_causes(port: str = "6783") -> str:
     """Returns the possible reasons why a running daemon is unreachable, as a phrase for a message."""
     return (
         f"a firewall that blocks port {port} (UDP and TCP), two hosts with the same address, a full "
-        "conntrack table, or mismatched encryption keys"
+        "conntrack table, mismatched encryption keys, or releases that are too far apart"
     )
+
+
+def describe_incompatible(releases: Mapping[str, str]) -> str:
+    """Returns a clause that names incompatible releases. `releases` has the release of each such member."""
+    names: dict[str, list[str]] = {}
+    for name, release in sorted(releases.items()):
+        names.setdefault(release, []).append(name)
+    others = " or ".join(f"{release} on {listed(members)}" for release, members in names.items())
+    return f"release {__version__} cannot communicate with {others}"
 
 
 def did_you_mean(name: str, names: Iterable[str]) -> str:

@@ -429,6 +429,15 @@ async def test_the_advice_follows_the_node(site: Site) -> None:
         assert finding.cure.endswith("Only if the host is permanently down, run `weaveipam peer remove b`.")
 
 
+async def test_a_skipped_release_is_named(site: Site) -> None:
+    """A member that runs an incompatible release must be upgraded, even if it has no Node."""
+    members = Members(frozenset("ab"), incompatible={"b": "0.2.0"})
+
+    finding = await site.only("no-answer", "0.2.0 on b", members)
+
+    assert finding.cure.startswith("Upgrade the older daemons")
+
+
 async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
     """
     Nodes with the same cause share one finding, and only some of them are read.

@@ -96,6 +96,8 @@ class DecisionProgress:
     quorum: Quorum | None = None
     reclaims: tuple[PendingReclaim, ...] = ()
     """The members in `closed`, grouped by the unreachable members that may have received their addresses."""
+    incompatible: tuple[tuple[str, str], ...] = ()
+    """The name and the release of each absent member that is running an incompatible release."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -192,12 +192,14 @@ class Checker:
         if unreachable:
             unreachable.difference_update(await self.find_restarting(()))
         pools = tuple(use.pool for use in uses.pools)
+        incompatible = dict(progress.incompatible)
         return Members(
             names,
-            tuple(sorted(unreachable)),
+            tuple(sorted(unreachable - incompatible.keys())),
             tuple(map(str, earlier)),
             tuple(sorted(pending_removals)),
             pools,
+            incompatible,
         )
 
     async def _is_reporter(self) -> bool:

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import shlex
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 
 from weaveipam.core.protocol.findings import NO_ANSWER, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.values import Pool
-from weaveipam.core.protocol.wording import listed
+from weaveipam.core.protocol.wording import UPGRADE_ADVICE, describe_incompatible, listed
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, sandboxes, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
@@ -67,6 +67,8 @@ class Members(NamedTuple):
     """The names of members whose removal has been decided, but is still waiting for other members."""
     pools: tuple[Pool, ...] = ()
     """The pools from which the members allocate."""
+    incompatible: Mapping[str, str] = {}
+    """The release of each member that runs an incompatible one, by name. `unreachable` omits them."""
 
 
 class _Checks:
@@ -142,6 +144,7 @@ async def scan_cluster(
     explained_nodes = {name for finding in node_findings for name in finding.nodes}
     return [
         *_failure_findings(checks.failures, namespace),
+        *_incompatible_findings(members.incompatible),
         *_add_pending_removals(
             [*sandboxes.with_symptoms(node_findings, stuck.result()), *_earlier_identity_findings(members)],
             members,
@@ -175,6 +178,13 @@ def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterato
         yield Finding(UNCHECKED, f"{APPLY}, because the daemons lack an RBAC permission.", cause)
     else:
         yield api_failure_finding(cause)
+
+
+def _incompatible_findings(releases: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields a finding if a rollout has skipped a release. `releases` is `Members.incompatible`."""
+    if releases:
+        cause = f"The cluster is partitioned, because {describe_incompatible(releases)}."
+        yield Finding(NO_ANSWER, f"{UPGRADE_ADVICE.capitalize()}.", cause, tuple(releases))
 
 
 def _earlier_identity_findings(members: Members) -> Iterator[Finding]:

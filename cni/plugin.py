@@ -45,6 +45,7 @@ from cni.gateways import (
     may_have_default_gateway,
     without_default_gateways,
 )
+from cni.holders import name_holder
 from cni.ipam import Ipam
 from cni.lastroutes import LastRoutes
 from cni.latepods import LatePod, LatePods, late_pod_event, lost_address_event
@@ -298,6 +299,8 @@ class Plugin:
         try:
             response = _expect(Allocated, await self._ask(request), is_static=is_static)
         except CniError as error:
+            if error.code is Code.IN_USE:
+                raise pod.choice.explain(await name_holder(self._ask, request, error)) from None
             raise await self._explain_rejection(error, environment, add_request, pod) from None
         allocation = response.allocation
         # `_allocate_for_claim` replaces a claim's addresses on purpose, which needs no warning.

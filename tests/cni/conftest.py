@@ -39,6 +39,7 @@ from weaveipam.core.protocol.requests.allocation import (
 )
 from weaveipam.core.protocol.requests.conflicts import Check, ReportPodMismatches
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.refusals import RefusalTracker
@@ -121,6 +122,8 @@ class Allocator:
                 return Refusal(Reason.NOT_FOUND, f"{request.key} holds nothing here")
             case GetAllocations():
                 return Allocations(tuple(it for it in self.held.values() if request.key in {None, it.key}))
+            case AskMembers():
+                return MemberResponses((), ())
             case GetPools():
                 return PoolList(())
             case ReportPodMismatches():

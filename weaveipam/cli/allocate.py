@@ -174,6 +174,10 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
     """
     Release an allocation by key or by address.
 
+    First make sure that no pod or machine uses the addresses, because it would keep them while they are
+    assigned again as duplicate IPs. To free a pod's addresses, delete the pod instead. If a pod may still be
+    running, the command prints a warning, but releases its addresses anyway.
+
     The command succeeds even if nothing is allocated. A cluster-wide key is released on whichever daemon
     holds it, and the command fails if that daemon does not respond. If any other allocation is on another
     daemon, the command prints how to release it there.
@@ -187,6 +191,8 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
         path = path_of("v1", "cluster", *segments)
         document = ask("DELETE", path + query_of(address=address, network=network, node=node))
         _require_responses(document)
+    for warning in document.get("warnings", ()):
+        note(f"warning: {warning}")
     if document["released"]:
         emit(document, allocation_table(document["released"]))
     else:
@@ -254,7 +260,7 @@ def _report_holders(key: str | None, address: str | None, network: str | None) -
         if network is not None or allocation["network"] != DEFAULT_NETWORK:
             location_options += ["--network", allocation["network"]]
         command = shlex.join(["weaveipam", "release", *subject_options, *location_options])
-        note(f"{allocation['node']} has {subject}. To release it there: {command}")
+        note(f"{allocation['node']} has {subject}. If it is no longer used, release it there: {command}")
 
 
 def _allocate(body: dict[str, Any]) -> None:

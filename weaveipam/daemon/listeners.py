@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import secrets
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from aiohttp import web
 
+from cni.holders import warn_of_holder
 from cni.lastroutes import LastRoutes
 from cni.pods import create_plugin
 from cni.sandboxes import Sandboxes
@@ -28,6 +30,7 @@ from weaveipam.daemon.http.controller_report import routes as controller_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.http.netbox_report import routes as netbox_routes
+from weaveipam.daemon.http.replies import WARN_OF_HOLDER
 from weaveipam.daemon.http.routes import CHANGE_WAITER, WaitForChange
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
@@ -97,11 +100,12 @@ async def open_listeners(
         certificate = Certificate(config.http_cert, config.http_key, reporter)
     spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
     test_timings = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
+    sandboxes = Sandboxes(config.data_dir, config.cni_socket)
     plugin = create_plugin(
         stack,
         metrics.ask,
         reporter,
-        Sandboxes(config.data_dir, config.cni_socket),
+        sandboxes,
         pod_cache=pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
@@ -117,6 +121,7 @@ async def open_listeners(
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
     sources.attach(local)
+    local[WARN_OF_HOLDER] = partial(warn_of_holder, sandboxes)
     local[EVENTS] = reporter.recent
     local.add_routes([*netbox_routes(sources.netbox), *controller_routes(metrics.controller_report)])
     api = await serve(local, [listening.socket], reporter)
@@ -132,6 +137,7 @@ async def open_listeners(
             public=lambda: reloader.running.http_public,
         )
         sources.attach(remote)
+        remote[WARN_OF_HOLDER] = local[WARN_OF_HOLDER]
         remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, allow_unassigned=True)
         _warn_if_address_missing(tcp.getsockname()[0], config.http, reporter)

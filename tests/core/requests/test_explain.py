@@ -125,7 +125,9 @@ def test_an_address_in_use_is_refused_with_its_node() -> None:
     found = why_unavailable(local(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
 
     assert found == Refusal(
-        Reason.IN_USE, "0.0.0.40 is in use at other. Release it there, or request another address."
+        Reason.IN_USE,
+        "0.0.0.40 is in use at other. "
+        "Request another address, because releasing one that is still used causes a duplicate IP.",
     )
 
 

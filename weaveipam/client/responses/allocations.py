@@ -69,6 +69,8 @@ class Released(TypedDict):
 
     released: list[Allocation]
     """The released allocations. Empty if the key had none."""
+    warnings: NotRequired[list[str]]
+    """Warnings about containers that may still be using the released addresses. Omitted if there are none."""
 
 
 class Finding(TypedDict):

@@ -23,6 +23,7 @@ _SIMILARITY_MIN = 0.8
 """The minimum similarity, from 0 to 1, at which a name counts as a misspelling of another."""
 _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
+IN_USE_ADVICE = "Request another address, because releasing one that is still used causes a duplicate IP"
 UPGRADE_ADVICE = "upgrade the older daemons, and do not remove them, because their pods are still running"
 DUPLICATE_ADVICE = (
     "Recreate one of the two pods, or give one of the machines another address. Release a key only after its "

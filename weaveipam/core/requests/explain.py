@@ -24,7 +24,7 @@ from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Allocation
-from weaveipam.core.protocol.wording import listed
+from weaveipam.core.protocol.wording import IN_USE_ADVICE, listed
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import with_advice
@@ -73,9 +73,7 @@ def _why_not_exact(
 
 
 def _in_use(target: str, where: str) -> Refusal:
-    return Refusal(
-        Reason.IN_USE, f"{target} is in use {where}. Release it there, or request another address."
-    )
+    return Refusal(Reason.IN_USE, f"{target} is in use {where}. {IN_USE_ADVICE}.")
 
 
 def _describe_unreachable(owner: Peer, reachable: Collection[Peer]) -> str:

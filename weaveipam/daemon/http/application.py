@@ -25,7 +25,7 @@ from weaveipam.client import responses
 from weaveipam.config.file_formats import parse_body
 from weaveipam.core.protocol.name_pools import is_name_pool
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
-from weaveipam.core.protocol.requests.allocation import GetAllocations
+from weaveipam.core.protocol.requests.allocation import GetAllocations, Released
 from weaveipam.core.protocol.requests.conflicts import GetCheck, GetConflicts
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, GetLeaveProgress, Leave, Stay
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, GetPools, PoolList
@@ -47,7 +47,7 @@ from weaveipam.daemon.http.connections import (
     LogSink,
     track_activity,
 )
-from weaveipam.daemon.http.documents import problem, response_document
+from weaveipam.daemon.http.documents import allocation_document, problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
@@ -55,7 +55,14 @@ from weaveipam.daemon.http.pledges import routes as pledge_routes
 from weaveipam.daemon.http.pool_guard import enforce_scope
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_reply, reply
+from weaveipam.daemon.http.replies import (
+    NodeRefusalError,
+    as_json,
+    expect_response,
+    problem_reply,
+    released_reply,
+    reply,
+)
 from weaveipam.daemon.http.routes import routes as routing_routes
 from weaveipam.daemon.http.scopes import SCOPE, ForbiddenError, Scope
 from weaveipam.daemon.http.tls import Certificate, TlsServer
@@ -322,7 +329,8 @@ class _Handlers:
         release_request = schema.release_request(
             request.match_info.get("key"), query.get("address"), query.get("network")
         )
-        return await reply(await self.ask(release_request))
+        released = await expect_response(self.ask, release_request, Released)
+        return await released_reply(request, {"released": [*map(allocation_document, released.allocations)]})
 
     async def lookup(self, request: web.Request, query: Fields) -> web.Response:
         network = query.get("network")

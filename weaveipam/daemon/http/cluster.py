@@ -55,7 +55,14 @@ from weaveipam.daemon.http.documents import (
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.history import find_gaps, parse_logged_address, why_empty
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response, long_reply, reply
+from weaveipam.daemon.http.replies import (
+    NodeRefusalError,
+    as_json,
+    expect_response,
+    long_reply,
+    released_reply,
+    reply,
+)
 from weaveipam.daemon.network_check import inspect_members, new_inspection
 from weaveipam.daemon.paging import yield_to_clients
 
@@ -164,9 +171,8 @@ class _Handlers:
         release_request = schema.release_request(
             request.match_info.get("key"), params.get("address"), params.get("network")
         )
-        return as_json(
-            released_document(await self._ask_members(AskMembers(release_request, (node,), params["wait"])))
-        )
+        replies = await self._ask_members(AskMembers(release_request, (node,), params["wait"]))
+        return await released_reply(request, released_document(replies))
 
     async def allocations(self, request: web.Request, params: Fields) -> web.StreamResponse:
         """Streams the allocations of all members to the client while it fetches them page by page."""

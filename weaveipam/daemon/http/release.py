@@ -21,7 +21,7 @@ from weaveipam.daemon.http.cluster import released_document
 from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
+from weaveipam.daemon.http.replies import NodeRefusalError, expect_response, released_reply
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -39,8 +39,10 @@ async def _handle(ask: Ask, request: web.Request, params: Fields) -> web.Respons
             raise
         local = ()
     if local:
-        return as_json(responses.ClusterReleased(released=[*map(allocation_document, local)], unanswered=[]))
-    return as_json(await _release_elsewhere(ask, release, params["wait"]))
+        return await released_reply(
+            request, responses.ClusterReleased(released=[*map(allocation_document, local)], unanswered=[])
+        )
+    return await released_reply(request, await _release_elsewhere(ask, release, params["wait"]))
 
 
 async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> responses.ClusterReleased:

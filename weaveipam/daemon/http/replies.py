@@ -10,7 +10,7 @@ import asyncio
 import functools
 import hashlib
 import json
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, TypeVar
@@ -30,6 +30,8 @@ T = TypeVar("T")
 RETRY_AFTER_S = 1
 """The `Retry-After` value of a 503 response. Most causes of a 503 clear within about this time."""
 
+WARN_OF_HOLDER: web.AppKey[Callable[[responses.Allocation], Awaitable[str]]] = web.AppKey("warn_of_holder")
+"""The application key for a function that returns a warning about a released allocation, or ""."""
 ITEMS_PER_CHUNK = 100
 """The number of list items that are serialized before yielding to other clients."""
 
@@ -52,6 +54,15 @@ async def expect_response(ask: Ask, request: Request, kind: type[T]) -> T:
         raise NodeRefusalError(response)
     assert isinstance(response, kind), response
     return response
+
+
+async def released_reply(request: web.Request, document: responses.Released) -> web.Response:
+    """Returns the response to a release, with warnings about the holders that may still be running."""
+    if warn := request.app.get(WARN_OF_HOLDER):
+        for allocation in document["released"]:
+            if warning := await warn(allocation):
+                document.setdefault("warnings", []).append(warning)
+    return as_json(document)
 
 
 async def reply(response: Response) -> web.Response:

@@ -1,0 +1,75 @@
+"""Tells users which container holds an address, so that they do not take the address from a running one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from cni.codes import CniError
+from cni.sandboxes import Presence, Sandboxes
+from cni.traces import attachment_of
+from ring.address import format_address
+from weaveipam.core.protocol.keys import SHARED, workload_name
+from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
+from weaveipam.core.protocol.wording import IN_USE_ADVICE
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
+LOOKUP_S = 0.5
+"""Seconds for which a rejected ADD waits for the name of an address's holder."""
+_ROLLOUT_ADVICE = (
+    "if this pod replaces that one, give its Deployment `strategy: {type: Recreate}`, because a rolling "
+    "update keeps the old pod running. Otherwise request another address"
+)
+
+
+async def name_holder(ask: Ask, request: Allocate, error: CniError) -> CniError:
+    """Returns an error that names the holder of a requested static IP, or `error` if none is found."""
+    for want in request.wants:
+        if want.family is None or sum(part.size for part in want.within) != 1:
+            continue
+        address = want.family, want.within[0].start
+        query = GetAllocations(address=address, network=request.network)
+        replies = await ask(AskMembers(query, wait_s=LOOKUP_S))
+        if not isinstance(replies, MemberResponses):
+            continue
+        for reply in replies.responses:
+            if not isinstance(reply.response, Allocations) or not reply.response.allocations:
+                continue
+            held = reply.response.allocations[0]
+            labels = dict(held.labels) if _is_of_container(held.key) else {}
+            holder = f"{_describe(held.key, labels)} at {reply.peer.name}"
+            advice = _ROLLOUT_ADVICE if "namespace" in labels else IN_USE_ADVICE
+            return CniError(error.code, f"{format_address(*address)} is in use by {holder}", advice)
+    return error
+
+
+async def warn_of_holder(sandboxes: Sandboxes, released: responses.Allocation) -> str:
+    """Returns a warning about a released allocation, or "" if it has no container that may be running."""
+    key, presence = released["key"], Presence.UNSEEN
+    if not _is_of_container(key):
+        return ""
+    if key in sandboxes.records:  # otherwise the container may be on another host
+        presence = sandboxes.examine(key, await sandboxes.read_cache())
+    if presence not in {Presence.EXISTS, Presence.UNSEEN}:
+        return ""
+    state = "is still running" if presence is Presence.EXISTS else "may still be running"
+    addresses = ", ".join(address["range"] for address in released["addresses"])
+    return (
+        f"{_describe(key, released['labels'])} {state} with {addresses}. Make sure that it is deleted, "
+        "because a released address can be assigned again as a duplicate IP"
+    )
+
+
+def _is_of_container(key: str) -> bool:
+    return attachment_of(key) is not None or key.startswith(SHARED)
+
+
+def _describe(key: str, labels: Mapping[str, str]) -> str:
+    """Names a holder as a pod, as a container outside Kubernetes, or by its key."""
+    if "pod" in labels:
+        return f"{'pod' if 'namespace' in labels else 'container'} {workload_name(key, labels)}"
+    return f"the container of key {key}" if _is_of_container(key) else f"key {key}"

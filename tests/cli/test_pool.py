@@ -51,7 +51,7 @@ def test_a_pool_is_created_used_and_deleted(place: Path) -> None:
     assert (1, True) == (status, "at n1 by k" in said)
     status, _, said = run(place, "pool", "delete", "q", "--drain", "--timeout", "1")
     assert 1 == status
-    assert "still in use: 10.9.0.2 at n1 by k; release them, or wait longer\n" in said
+    assert "still in use: 10.9.0.2 at n1 by k; wait longer, or stop their holders and then release" in said
     assert 0 == run(place, "release", "--key", "k")[0]
     assert {"pool": None} == run(place, "pool", "delete", "q")[1]
     assert {"pool": None} == run(place, "pool", "delete", "q")[1]

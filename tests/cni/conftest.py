@@ -122,10 +122,8 @@ class Allocator:
                 return Refusal(Reason.NOT_FOUND, f"{request.key} holds nothing here")
             case GetAllocations():
                 return Allocations(tuple(it for it in self.held.values() if request.key in {None, it.key}))
-            case AskMembers():
-                return MemberResponses((), ())
-            case GetPools():
-                return PoolList(())
+            case GetPools() | AskMembers():
+                return PoolList(()) if isinstance(request, GetPools) else MemberResponses((), ())
             case ReportPodMismatches():
                 self.vanished = request.keys
                 return Check(())

@@ -32,9 +32,11 @@ def conflicts(context: click.Context) -> None:
     """
     List duplicate IPs, and addresses in use on a node that does not own them.
 
-    If two keys have the same address, release one of them. FOREIGN addresses are in use on this host but are
-    owned by another daemon. LENT addresses are owned by this daemon but are in use on another host. Neither
-    kind requires any action.
+    If two keys have the same address, recreate one of the two pods, or give one of the machines another
+    address. Release a key only after its holder has stopped using the address.
+
+    FOREIGN addresses are in use on this host but are owned by another daemon. LENT addresses are owned by
+    this daemon but are in use on another host. Neither kind requires any action.
     """
     if context.invoked_subcommand is not None:
         return

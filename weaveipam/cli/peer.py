@@ -79,8 +79,8 @@ def peer() -> None:
 @click.option(
     "--release-durable",
     is_flag=True,
-    help="Also release their durable allocations. Use this if the machines that had those addresses are gone "
-    "too.",
+    help="Also release their durable allocations. Use this only if the machines that had those addresses are "
+    "gone too.",
 )
 @timeout_option(60.0, "Seconds to wait for the removal to complete.")
 def remove(

@@ -74,7 +74,8 @@ def why_hold_is_lost(current: Pool, wanted: Pool | None) -> str:
         return ""
     return (
         f"pool {current.name} holds {listed(lost)} for a backup. "
-        f"Finish the restore, or abandon it: weaveipam pool change {current.name} --clear hold"
+        "Finish the restore. Abandon it only if no machine uses the held addresses: "
+        f"weaveipam pool change {current.name} --clear hold"
     )
 
 

@@ -39,6 +39,7 @@ from weaveipam.controller.manager import Manager
 from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
+from weaveipam.core.protocol.wording import IN_USE_ADVICE
 
 RESYNC_S = 300.0
 """Seconds between two resyncs, which compare all objects with all allocations."""
@@ -209,7 +210,8 @@ class DaemonAllocations:
                 await self._mark_owner_unavailable(ip, network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
             elif reason in {Reason.IN_USE, Reason.EXHAUSTED} or error.cause == Cause.UNUSABLE_ADDRESS:
-                raise TakenError(error.detail) from None
+                # The advice is for clients that can choose their address, so callers add their own.
+                raise TakenError(error.detail.removesuffix(f". {IN_USE_ADVICE}.")) from None
             raise
         self.by_key[key] = [allocation, *self._allocations_of(key)]
         self._changed.add(key)

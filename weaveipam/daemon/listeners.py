@@ -30,7 +30,7 @@ from weaveipam.daemon.http.controller_report import routes as controller_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.http.netbox_report import routes as netbox_routes
-from weaveipam.daemon.http.replies import WARN_OF_HOLDER
+from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER, WaitForChange
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
@@ -121,7 +121,8 @@ async def open_listeners(
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
     sources.attach(local)
-    local[WARN_OF_HOLDER] = partial(warn_of_holder, sandboxes)
+    warn: WarnOfHolder = partial(warn_of_holder, sandboxes)
+    local[WARN_OF_HOLDER] = warn
     local[EVENTS] = reporter.recent
     local.add_routes([*netbox_routes(sources.netbox), *controller_routes(metrics.controller_report)])
     api = await serve(local, [listening.socket], reporter)
@@ -137,7 +138,7 @@ async def open_listeners(
             public=lambda: reloader.running.http_public,
         )
         sources.attach(remote)
-        remote[WARN_OF_HOLDER] = local[WARN_OF_HOLDER]
+        remote[WARN_OF_HOLDER] = warn
         remote[EVENTS] = reporter.recent
         tcp = listen_tcp(config.http, allow_unassigned=True)
         _warn_if_address_missing(tcp.getsockname()[0], config.http, reporter)

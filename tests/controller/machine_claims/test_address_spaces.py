@@ -14,12 +14,13 @@ from hypothesis import strategies as st
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import ClaimCluster, install_claims, serving_claims
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.controller.machine_claims.address_spaces import ANNOTATION, Separation, network_of
 from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, GROUP
 from weaveipam.controller.machine_claims.contract import PoolKey
-from weaveipam.kube.client import NAMESPACES, ExistsError, Kind, Object
+from weaveipam.kube.client import EVENTS, NAMESPACES, ExistsError, Kind, Object
 from weaveipam.kube.objects import condition_of
 
 POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
@@ -183,6 +184,14 @@ async def test_a_switch_keeps_duplicates(sites: Sites) -> None:
 
     (key,) = sites.cluster.keys()
     holder, other = SITES if SITES[0] in key else reversed(SITES)
+
+    async def warnings() -> str:
+        events = (await sites.cluster.client.listing(EVENTS, other)).items
+        return " ".join(event["message"] for event in events if event["reason"] == "AddressInUse")
+
+    warning = await async_wait_until(warnings)
+    assert ANNOTATION in warning
+    assert "releas" not in warning.lower()
     await sites.says(holder, POOLS, "lan", f"in use through InClusterIPPool {other}/lan")
     await sites.at(holder).delete(CLAIMS, "vm")
     await sites.allocated((other, "default"))

@@ -123,7 +123,7 @@ async def machine_with_two_networks(cluster: ClaimCluster) -> None:
     await counted(cluster, POOLS, "lan", 253, 252, 1, 0)
 
     await cluster.client.delete(POOLS, "lan", cluster.namespace)
-    await says(cluster, "lan", "10.1.0.2 is in use. Delete the claims first")
+    await says(cluster, "lan", "10.1.0.2 is in use. Delete a claim only after its machine is gone")
     await cluster.delete(CLAIMS, "m1-nic1", "m1-nic2")
     await cluster.until(POOLS, "lan", lambda item: not item)
     await cluster.delete(GLOBAL_POOLS, "san")

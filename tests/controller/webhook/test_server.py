@@ -203,7 +203,7 @@ async def test_pools_keep_the_addresses_in_use(any_kubeconfig: Path, tmp_path: P
             assert "fd00::/64 is in use" in await cluster.change(PREFIX_POOLS, "b", spec=lost)
         others = {"excludedPrefixes": ["fd00:0:0:2::/64"], "gateway": "fd00:0:0:1::1"}
         assert not await cluster.change(PREFIX_POOLS, "b", spec=others)
-        assert "fd00::/64 is in use. Delete the claims first" in await cluster.delete(PREFIX_POOLS, "b")
+        assert "fd00::/64 is in use. Delete a claim only after" in await cluster.delete(PREFIX_POOLS, "b")
 
         await cluster.make(METAL3_POOLS, "c", {"namePrefix": "c", "pools": [{"subnet": "10.0.0.0/24"}]})
         await cluster.use("10.0.0.10", METAL3_POOLS, "c")

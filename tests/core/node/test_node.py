@@ -200,7 +200,7 @@ def test_exact_exhaustion(cluster: MakeCluster, make_pool: MakePool, seed: int, 
     refusal = small.answer("b", Allocate("one too many", wait_s=10))
     assert isinstance(refusal, Refusal)
     assert refusal.reason is Reason.EXHAUSTED
-    assert "pool p is full (64 of 64 in use). Release addresses" in refusal.detail
+    assert "pool p is full (64 of 64 in use). Add a range" in refusal.detail
 
 
 def test_exhausted_names_unreachable_members(three: Cluster) -> None:

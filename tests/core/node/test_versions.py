@@ -101,7 +101,7 @@ def test_a_skipped_release_is_no_reason_for_a_removal(
     """`check` blames the release and advises no removal, until the member is upgraded or stays silent."""
 
     def problems() -> str:
-        check = made.ask("a", GetCheck())
+        check = made.answer("a", GetCheck())
         assert isinstance(check, Check)
         return " ".join(problem.detail for problem in check.problems)
 

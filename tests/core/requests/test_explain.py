@@ -81,7 +81,7 @@ def test_a_refused_block_has_a_remedy() -> None:
     detail = why_unavailable(local(), line, waiting(), {ME, OTHER}).detail
 
     assert "pool blue has no free block of 16 addresses" in detail
-    assert detail.endswith("Release addresses, or request a smaller block.")
+    assert detail.endswith("Request a smaller block, or release unused addresses.")
 
 
 def test_withheld_addresses_are_counted() -> None:
@@ -188,13 +188,14 @@ def test_a_range_that_covers_its_pool_is_explained_by_the_full_pool() -> None:
 def test_the_full_range_or_pool_is_named() -> None:
     """The message names the full range if one was requested, and otherwise some of the full pools."""
     assert full("p").detail == (
-        "pool p is full (8 of 8 in use). Release addresses, or add a range to the definition of the pool."
+        "pool p is full (8 of 8 in use). "
+        "Add a range to the definition of the pool, or release unused addresses."
     )
     assert full("p", within=(Range(0, 4),)).detail == (
         "range 0.0.0.0/30 is full (4 of 4 in use). "
-        "Release addresses, or widen the range in the network configuration."
+        "Widen the range in the network configuration, or release unused addresses."
     )
     assert full(*"abcdefgh").detail == (
         "pools a, b, c, d, e and 3 more are full (64 of 64 in use). "
-        "Release addresses, or add a range to the definition of a pool."
+        "Add a range to the definition of a pool, or release unused addresses."
     )

@@ -292,7 +292,7 @@ def _show(contents: Backup, restoration: Restoration, *, dry_run: bool) -> None:
         total = sum(map(len, results.values()))
         advice = "fix the conflicts, and restore again"
         if holds and not dry_run:
-            advice += ". To give up the held addresses instead: weaveipam pool change POOL --clear hold"
+            advice += ". If no machine uses the held addresses: weaveipam pool change POOL --clear hold"
         raise Failure(f"{len(conflicts)} of {total} entries cannot be restored", advice)
 
 

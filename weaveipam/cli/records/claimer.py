@@ -30,6 +30,7 @@ from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId, by_ring
+from weaveipam.core.protocol.wording import OTHER_KEY_ADVICE
 from weaveipam.core.state.range_map import RangeMap
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange
 from weaveipam.integrations.migration.range_index import RangeIndex, Ranges
@@ -459,7 +460,7 @@ def _in_use(allocation: AllocationRecord) -> Result:
 
 def _key_conflict(allocation: AllocationRecord) -> Result:
     addresses = ", ".join(map(str, allocation.addresses))
-    detail = f"key {allocation.key} already has {addresses} at {allocation.node}. Release it first"
+    detail = f"key {allocation.key} already has {addresses} at {allocation.node}. {OTHER_KEY_ADVICE}"
     return Result.failed(Reason.CONFLICT, detail)
 
 

@@ -22,6 +22,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.claim_queue import Claimant
 from weaveipam.controller.machine_claims.contract import ClaimFormat, PoolFormat, key_for
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
+from weaveipam.controller.machine_claims.refusals import taken_message
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ExistsError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -177,7 +178,7 @@ class AddressReconciler:
         try:
             await self._allocate(entry)
         except TakenError as error:
-            event = Event("AddressInUse", f"another allocation also has {entry.use.ip}: {error}")
+            event = Event("AddressInUse", taken_message(entry.use.ip, error))
             await self._recorder.record(self.form.addresses, item, event)
             # If a claim in another pool has the address, retry as soon as that claim is deleted.
             return Result(IN_USE_RETRY_S, [entry.pool.topic_of(entry.use.ip)])

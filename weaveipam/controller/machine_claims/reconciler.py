@@ -429,7 +429,8 @@ class ClaimReconciler:
             pools.end_in_flight(pool, claimant)
         if address is None:
             name = pool.form.address_name(pool.item, claim, ip) if pool.item else ""
-            message = f"another claim has the {self._form.addresses.name} {name}. Delete that object"
+            message = f"another claim has the {self._form.addresses.name} {name}"
+            message += ". If no machine uses that object's address, delete the object"
             return ClaimFailure(ClaimProblem.NAME_TAKEN, f"{message}, so that this claim can get {ip}")
         return address
 

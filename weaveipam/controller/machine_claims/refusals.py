@@ -23,6 +23,8 @@ from weaveipam.controller.machine_claims.restores import ASSIGNED
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import key_of
 
+_KEEP_CLAIMS = "Delete a claim only after its machine is gone, because its address can be assigned again"
+
 
 def parse_settings(form: PoolFormat, item: Object) -> tuple[PoolSettings, str]:
     """
@@ -130,6 +132,14 @@ def recorded_address_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     return ClaimFailure(problem, message, [pool.topic_of(ip), pool.topic])
 
 
+def taken_message(ip: AddressRange, why: object) -> str:
+    """Returns the message for a machine's address that the daemons cannot allocate to its claim."""
+    return (
+        f"another allocation also has {ip}: {why}. If the two are on separate networks, give this pool the "
+        f"annotation {ANNOTATION}=NAME. Otherwise this is a duplicate IP, so replace one of its holders"
+    )
+
+
 def overlap_message(pool: ClaimPool) -> str:
     """Returns the message for a pool whose addresses are in use through at least one other pool."""
     return (
@@ -156,12 +166,12 @@ def addresses_outside(settings: PoolSettings, ips: Iterable[AddressRange]) -> tu
 def out_of_range_message(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for addresses that are in use but outside their pool. `ips` must not be empty."""
     name = _name_of(form, item)
-    return f"{_as_subject(ips)} in use, but not in {name}. Extend the pool, or delete the claims first"
+    return f"{_as_subject(ips)} in use, but not in {name}. Extend the pool. {_KEEP_CLAIMS}"
 
 
 def blocked_deletion_message(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for a pool whose deletion is blocked by `ips`, which must not be empty."""
-    return f"{_name_of(form, item)} cannot be deleted yet. {_as_subject(ips)} in use. Delete the claims first"
+    return f"{_name_of(form, item)} cannot be deleted yet. {_as_subject(ips)} in use. {_KEEP_CLAIMS}"
 
 
 def _name_of(form: PoolFormat, item: Object) -> str:

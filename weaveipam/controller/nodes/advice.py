@@ -263,6 +263,6 @@ def _confirm_shutdown_advice(nodes: Sequence[str]) -> str:
     """Returns the commands with which an operator confirms that hosts are powered off."""
     names = " ".join(nodes[:NAMED_MAX])
     return (
-        f"If the host is permanently down, run `kubectl delete node {names}`. If it is down, and you want "
-        f"to keep its Node, run `kubectl taint node {names} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`."
+        f"If the host is permanently down, run `kubectl delete node {names}`. If it is powered off, and you "
+        f"want to keep its Node, run `kubectl taint node {names} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`."
     )

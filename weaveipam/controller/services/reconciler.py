@@ -424,7 +424,10 @@ class ServiceReconciler:
             if is_needed and len(used) == len(recorded_ips):
                 continue
             if external is None:
-                message = f"group {name} is gone. Release the addresses of this Service in its manager"
+                message = (
+                    f"group {name} is gone. In its manager, release the addresses that this Service "
+                    "no longer has"
+                )
                 plan.notes.append(Event("ReleaseFailed", message))
             elif external.can_list:
                 # Only addresses that were in the status are released by name.
@@ -492,7 +495,8 @@ class ServiceReconciler:
             try:
                 await self._allocator.allocate(service, ip, plan.addresses[ip])
             except TakenError as error:
-                event = Event("AddressInUse", f"another allocation also has {ip}: {error}")
+                advice = "Give one of the two holders another address"
+                event = Event("AddressInUse", f"another allocation also has {ip}: {error}. {advice}")
                 await self._recorder.record(SERVICES, service.item, event)
                 after_s = REALLOCATE_S
         return after_s

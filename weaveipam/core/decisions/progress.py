@@ -148,7 +148,7 @@ class Progress:
             advice = self._advise(owners) or "if this persists, run weaveipam check"
             return f"{describe_unreachable_owners(owners, self._membership)}; {advice}"
         if proposal is not None and proposal.uses:
-            return f"{in_use(proposal.uses)}; release them, or wait longer"
+            return f"{in_use(proposal.uses)}; wait longer, or stop their holders and then release them"
         needed = _blocking_members(proposal, electors)
         if not needed:
             return ""

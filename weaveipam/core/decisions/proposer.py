@@ -508,7 +508,9 @@ class Proposer:
                 pause_s = self._settings.repeat_s * PAUSE_MAX if following.is_draining else 0.0
                 self.proposal, self._retry.at = None, now + pause_s
             return []
-        detail = f"{in_use(self.proposal.uses)}; release them, or wait with --drain"
+        detail = (
+            f"{in_use(self.proposal.uses)}; wait with --drain, or stop their holders and then release them"
+        )
         return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
 
     def receive_accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:

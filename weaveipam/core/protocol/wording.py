@@ -24,6 +24,7 @@ _SIMILARITY_MIN = 0.8
 _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
 IN_USE_ADVICE = "Request another address, because releasing one that is still used causes a duplicate IP"
+OTHER_KEY_ADVICE = "Use another key, or release this one once its addresses are no longer used"
 UPGRADE_ADVICE = "upgrade the older daemons, and do not remove them, because their pods are still running"
 DUPLICATE_ADVICE = (
     "Recreate one of the two pods, or give one of the machines another address. Release a key only after its "

@@ -17,6 +17,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.wording import OTHER_KEY_ADVICE
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
@@ -138,7 +139,5 @@ def _response_for(
     queries = resolve(repeated(request, allocation), pools)
     if not request.wants or (not isinstance(queries, Refusal) and satisfies(allocation, queries)):
         return Allocated(allocation, node=holder)
-    detail = (
-        f"key {allocation.key} has other addresses at {holder.name}. Release it there, or use another key."
-    )
+    detail = f"key {allocation.key} has other addresses at {holder.name}. {OTHER_KEY_ADVICE}."
     return Refusal(Reason.CONFLICT, detail)

@@ -77,7 +77,7 @@ class Confirmation:
         text = describe_address_range(loan.ring.family, loan.range)
         detail = (
             f"{owner.name} owns {text} now and has not confirmed that key {allocation.key} still has it. "
-            "Try again, or release the key to get another address."
+            "Try again. To get another address, stop using this one, and then release the key."
         )
         return Refusal(Reason.NOT_READY, detail)
 

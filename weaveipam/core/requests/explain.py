@@ -111,13 +111,14 @@ def _why_exhausted(
 
 def _why_full(local: LocalState, query: AddressQuery) -> str:
     size = _count_matching(local, query)
-    remedy = "widen the range in the network configuration."
+    remedy = "Widen the range in the network configuration"
     if not query.within:
-        remedy = f"add a range to the definition of {'a' if query.slices[1:] else 'the'} pool."
+        remedy = f"Add a range to the definition of {'a' if query.slices[1:] else 'the'} pool"
     verb = _verb(query, "is", "are")
     also_full = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
     return (
-        f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. Release addresses, or {remedy}"
+        f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. "
+        f"{remedy}, or release unused addresses."
     )
 
 
@@ -167,7 +168,8 @@ def why_blocked(local: LocalState, query: AddressQuery, key: str) -> Refusal | N
     if pool_range is not None and held_in(pool_range[1], query.within[0]):
         detail = (
             f"{format_range(query.ring.family, query.within[0])} is held for an allocation in a backup. "
-            f"Finish the restore, or abandon it: weaveipam pool change {pool_range[0]} --clear hold"
+            "Finish the restore. Abandon it only if no machine uses the held addresses: "
+            f"weaveipam pool change {pool_range[0]} --clear hold"
         )
         return Refusal(Reason.NOT_READY, detail, Cause.HELD, pool_range[0])
     if any(local.can_allocate(query.size, pool_slice) for pool_slice in query.slices):
@@ -210,7 +212,7 @@ def why_over_node_limit(local: LocalState, allocation: Allocation) -> Refusal | 
 def _why_limited(local: LocalState, pools: Sequence[str]) -> Refusal:
     limits = [f"{pool} ({local.used_in(pool)} of {local.pools[pool].node_limit})" for pool in pools]
     detail = (
-        f"this node has reached the node_limit of pool {listed(limits)}. Release addresses here, or raise "
+        f"this node has reached the node_limit of pool {listed(limits)}. Use another node, or raise "
         f"the limit: weaveipam pool change {pools[0]} --node-limit N"
     )
     return Refusal(Reason.EXHAUSTED, detail, Cause.NODE_LIMIT)
@@ -298,14 +300,14 @@ def _why_not_assembled(query: AddressQuery, waiting: WaitingClient) -> str:
         search.best_candidate for search in waiting.failed.values() if search.best_candidate is not None
     ]
     if not candidates:
-        return "other nodes have none either. Release addresses, or request a smaller block."
+        return "other nodes have none either. Request a smaller block, or release unused addresses."
     block, free = max(candidates, key=lambda candidate: candidate[1])
     text = format_range(query.ring.family, block)
     if free == block.size:
         return f"other nodes took addresses of {text} first. Try again."
     return (
         f"the best one, {text}, has {free} of {block.size} free. "
-        "Release addresses in it, or request a smaller block."
+        "Request a smaller block, or release unused addresses in this one."
     )
 
 

@@ -118,7 +118,7 @@ class NodeBlockLimits:
         size = sum(addresses.size for addresses in query.within)
         detail = (
             f"{text}, this node's block of pool {pool_slice.pool}, has no matching free address ({free} of "
-            f"{size} are free). Release addresses, or let the node use another pool too."
+            f"{size} are free). Let the node use another pool too, or release unused addresses."
         )
         return Refusal(Reason.EXHAUSTED, detail)
 

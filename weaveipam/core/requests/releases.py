@@ -68,7 +68,8 @@ class Releases:
             existing = self._local.allocations.at(ring, address)
             other_node = self._why_elsewhere(ring, address) if existing is None else ""
             if other_node:
-                return [Reply(request_id, Refusal(Reason.NOT_OWNER, f"{other_node}. Release it there."))]
+                detail = f"{other_node}. If it is no longer used, release it there."
+                return [Reply(request_id, Refusal(Reason.NOT_OWNER, detail))]
         released = () if existing is None else (existing,)
         name = released_name_place(request, released)
         if name is not None and existing is None and self._is_moving(name):

@@ -15,6 +15,7 @@ from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
+from weaveipam.core.protocol.wording import OTHER_KEY_ADVICE
 from weaveipam.core.replication.name_claims import NameClaims
 from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation, Verdict
@@ -122,7 +123,7 @@ class Repeats:
             return self._new_names.allocate(waiting, queries, now, existing)
         if not fits or sticky_name_of(request) not in {"", existing.name}:
             addresses = format_allocation(existing)
-            detail = f"key {existing.key} already has {addresses}. Release it first, or use another key."
+            detail = f"key {existing.key} already has {addresses}. {OTHER_KEY_ADVICE}."
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
         # There are three cases: the allocation is shared, it belongs to this key, or it belongs to an idle
         # name.

@@ -99,8 +99,8 @@ def _hold_problems(pool: Pool) -> list[Problem]:
         return []
     detail = (
         f"pool {pool.name} holds {listed(on_hold)} for a restore that has not finished, so no client can get "
-        "these addresses. Unless the restore is still running, repeat weaveipam backup restore, or abandon "
-        f"it: weaveipam pool change {pool.name} --clear hold"
+        "these addresses. Unless the restore is still running, repeat weaveipam backup restore. Abandon it "
+        f"only if no machine uses these addresses: weaveipam pool change {pool.name} --clear hold"
     )
     return [Problem("restore-unfinished", detail, pool.name)]
 

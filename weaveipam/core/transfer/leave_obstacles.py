@@ -44,7 +44,7 @@ def explain_blocked_start(local: LocalState) -> str:
     if pods:
         return (
             f"only this daemon can release the allocations of {_format_allocations(pods)}; "
-            "drain this node first, or release them"
+            "drain this node first, and release only those whose holders are gone"
         )
     return explain_blocked_finish(local)
 
@@ -55,7 +55,8 @@ def explain_blocked_finish(local: LocalState) -> str:
     if not allocations:
         return ""
     return (
-        f"keys here have addresses that another daemon owns: {_format_allocations(allocations)}. Release them"
+        f"keys here have addresses that another daemon owns: {_format_allocations(allocations)}. "
+        "Stop their holders, and then release them"
     )
 
 

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib.resources import files
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar, cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage
@@ -47,7 +47,7 @@ from weaveipam.daemon.http.connections import (
     LogSink,
     track_activity,
 )
-from weaveipam.daemon.http.documents import allocation_document, problem, response_document
+from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
@@ -330,7 +330,7 @@ class _Handlers:
             request.match_info.get("key"), query.get("address"), query.get("network")
         )
         released = await expect_response(self.ask, release_request, Released)
-        return await released_reply(request, {"released": [*map(allocation_document, released.allocations)]})
+        return await released_reply(request, cast("responses.Released", response_document(released)))
 
     async def lookup(self, request: web.Request, query: Fields) -> web.Response:
         network = query.get("network")

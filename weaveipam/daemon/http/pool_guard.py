@@ -121,7 +121,9 @@ class _Guard:
             if not listing.elsewhere:
                 return Released(())
             names = " or ".join(peer.name for peer in listing.elsewhere)
-            return Refusal(Reason.NOT_OWNER, f"{names} has this address. Release it there.")
+            return Refusal(
+                Reason.NOT_OWNER, f"{names} has this address. If it is no longer used, release it there."
+            )
         # Send the request even if the key has no allocation here, because a leaving daemon responds with the
         # key's new location.
         response = await self.ask(exact_release or replace(request, address=_NO_ADDRESS))

@@ -13,7 +13,7 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from aiohttp import web
 
@@ -30,7 +30,8 @@ T = TypeVar("T")
 RETRY_AFTER_S = 1
 """The `Retry-After` value of a 503 response. Most causes of a 503 clear within about this time."""
 
-WARN_OF_HOLDER: web.AppKey[Callable[[responses.Allocation], Awaitable[str]]] = web.AppKey("warn_of_holder")
+WarnOfHolder: TypeAlias = Callable[[responses.Allocation], Awaitable[str]]
+WARN_OF_HOLDER: web.AppKey[WarnOfHolder] = web.AppKey("warn_of_holder")
 """The application key for a function that returns a warning about a released allocation, or ""."""
 ITEMS_PER_CHUNK = 100
 """The number of list items that are serialized before yielding to other clients."""

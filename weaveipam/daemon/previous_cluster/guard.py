@@ -175,7 +175,7 @@ def _describe(export: Export) -> str:
     return (
         f"this host had durable allocations of the previous cluster {export.cluster}, and machines may still "
         f"use their addresses ({listed(texts) or 'the file is unreadable'}). To keep them, run "
-        f"`weaveipam backup restore {export.path}` in this node's weaveipam container. To drop them, run "
-        "`weaveipam pool change POOL --clear hold` for each pool that is reported as restore-unfinished. "
-        f"Then clear this finding: move or delete {export.path} on this node"
+        f"`weaveipam backup restore {export.path}` in this node's weaveipam container. Only if those "
+        "machines are gone, run `weaveipam pool change POOL --clear hold` for each pool that is reported as "
+        f"restore-unfinished. Then clear this finding: move or delete {export.path} on this node"
     )

@@ -197,7 +197,8 @@ def _describe(damaged_store: Path) -> str:
     return (
         f"the daemon's store was damaged{cause}, so the daemon took a new identity. {outcome}. "
         "Check the disk, and compare `weaveipam allocations` with the containers and machines that use "
-        "addresses from this node. Then remove the earlier identity, and restore missing allocations with "
+        "addresses from this node. Restart the containers that are missing. Then remove the earlier "
+        "identity, which frees the missing addresses, so immediately restore those of machines with "
         f"`weaveipam claim`. To clear this finding, move or delete {damaged_store}* on this node"
     )
 

@@ -137,7 +137,7 @@ async def _allocate_at(
         occupant = await store.allocation_at(plan.instance, address)
         if occupant is None or occupant.owner == claim.owner:
             raise
-        detail = f"The {occupant} is in use. Choose another address, or delete that claim."
+        detail = f"The {occupant} is in use. Choose another address, or delete that claim if it is obsolete."
         raise PlanError(Reason.TAKEN, detail) from None
 
 

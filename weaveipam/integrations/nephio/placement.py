@@ -95,7 +95,7 @@ def _nesting_error(kind: PrefixKind, block: Block, child: PlanPrefix | Address) 
     return PlanError(
         Reason.NESTING,
         f"The {kind} prefix {block} cannot be created around the {child}, which was claimed before. "
-        "Delete that claim first, or choose another prefix.",
+        "Choose another prefix, or delete that claim if it is obsolete.",
     )
 
 
@@ -166,7 +166,7 @@ def no_room_error(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
     """Returns the error for a dynamic claim whose `sources` are full."""
     wanted = "address" if claim.length is None else f"/{claim.length}"
     others = f", nor in {len(full) - 1} more matching prefixes" if full[1:] else ""
-    detail = f"There is no free {wanted} in the {full[0]}{others}. Delete other claims, or add a prefix."
+    detail = f"There is no free {wanted} in the {full[0]}{others}. Add a prefix, or delete unused claims."
     return PlanError(Reason.EXHAUSTED, detail)
 
 

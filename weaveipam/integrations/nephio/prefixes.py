@@ -47,7 +47,10 @@ async def update(store: PlanStore, plan: InstancePlan, current: PlanPrefix, new:
         and own != current.own_address
         and (occupant := await store.allocation_at(plan.instance, own))
     ):
-        detail = f"The {occupant} is in use. Delete that claim, or write the prefix with another host part."
+        detail = (
+            f"The {occupant} is in use. Write the prefix with another host part, or delete that claim if it "
+            "is obsolete."
+        )
         raise PlanError(Reason.TAKEN, detail)
     if new != current:
         await store.put(plan.instance, new, exists=True)

@@ -25,10 +25,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum
+from typing import TypeVar
 
 from weaveipam.core.protocol.findings import Reference
-from weaveipam.core.protocol.requests import Reason, Refusal
+from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.errors import WeaveipamError
+
+_R = TypeVar("_R")
 
 
 class Code(IntEnum):
@@ -103,3 +106,18 @@ def error_for_refusal(refusal: Refusal, *, is_static: bool = False) -> CniError:
     reason = Reason.INVALID if is_static and refusal.reason is Reason.NOT_FOUND else refusal.reason
     code, details = _REFUSALS[reason]
     return CniError(code, refusal.detail, details, refusal.findings)
+
+
+def expect(kind: type[_R], response: Response, *, is_static: bool = False) -> _R:
+    """
+    Narrows the node's response to the type that its request returns.
+
+    `is_static` is passed to `error_for_refusal`.
+
+    Raises:
+        CniError: the node rejected the request.
+    """
+    if isinstance(response, Refusal):
+        raise error_for_refusal(response, is_static=is_static)
+    assert isinstance(response, kind), f"{type(response).__name__} is not a response to this request"
+    return response

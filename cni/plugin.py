@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cni import result
 from cni.add_request import AddRequest, apply_annotations, for_interface, read_request
@@ -37,7 +37,7 @@ from cni.annotations import (
 )
 from cni.claims import IpamClaim, claim_of, wants_to_restore
 from cni.claimstatus import ClaimStatuses
-from cni.codes import CniError, Code, error_for_refusal
+from cni.codes import CniError, Code, expect
 from cni.environ import Environment, Verb, parse_environment
 from cni.framing import Call, CniReply
 from cni.gateways import (
@@ -67,12 +67,12 @@ from cni.routed import (
     routable_pools,
     routed_ranges,
 )
+from cni.sticky_names import NameSearch
 from cni.virtual_machines import machine_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
-from weaveipam.client.names import name_address_of
 from weaveipam.core.protocol.keys import claim_name
-from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import (
     Allocate,
     Allocated,
@@ -90,8 +90,6 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, STATEFUL_POD_LABEL, Allocation, Pool
 from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup, TimedOutLookup
 from weaveipam.kube.events import Event
-
-A = TypeVar("A", Allocated, Allocations, Released, LookupResult, Networks, Status, PoolList)
 
 WAIT_S = 8.0
 """Seconds that an ADD may spend on looking up its pod and waiting for addresses."""
@@ -130,6 +128,8 @@ class Sticky(NamedTuple):
     """Whether several pods can use the addresses at the same time, as in the live migration of a VM."""
     labels: tuple[tuple[str, str], ...] = ()
     """Additional labels for the allocation."""
+    exchange: bool = True
+    """Whether the name's addresses are known to be this interface's, so that others may replace them."""
 
 
 class Plugin:
@@ -204,7 +204,7 @@ class Plugin:
         elif verb is Verb.CHECK:
             await self._check(network, key)
         elif verb is Verb.GC:
-            _expect(
+            expect(
                 Released,
                 await self._ask(Collect(network.prefix, read_valid_attachments(network), network=None)),
             )
@@ -247,7 +247,7 @@ class Plugin:
             may_have_default_gateway(add_request.ipam, assigned) for assigned in allocation.client_addresses
         ):
             names = tuple({assigned.pool for assigned in allocation.client_addresses})
-            listing = _expect(PoolList, await self._ask(GetPools(only=names)))
+            listing = expect(PoolList, await self._ask(GetPools(only=names)))
             pools = (use.pool for use in listing.pools)
             allocation = without_default_gateways(add_request.ipam, allocation, pools)
         return result.format_result(add_request.network, add_request.ipam, dns, allocation)
@@ -259,7 +259,7 @@ class Plugin:
         if not ipam.network_name:
             return DEFAULT_NETWORK
         # whereabouts' `network_name` selects a network only if one with that name exists.
-        listing = _expect(Networks, await self._ask(GetNetworks(only=ipam.network_name)))
+        listing = expect(Networks, await self._ask(GetNetworks(only=ipam.network_name)))
         return ipam.network_name if listing.networks else DEFAULT_NETWORK
 
     async def _confirm_address_space(self, add_request: AddRequest) -> None:
@@ -272,7 +272,10 @@ class Plugin:
         """Allocates addresses for the pod. If the pod cannot use one of them, releases them all and fails."""
         key = add_request.network.key(environment.container_id, environment.ifname)
         name = f"{pod.subject.namespace}/{pod.subject.name}" if pod.subject.name else ""
+        loop = asyncio.get_running_loop()
+        started_at = loop.time()
         sticky = await self._choose_sticky(environment, add_request, pod, name)
+        search_s = round(loop.time() - started_at, 1) if sticky.name else 0.0
         # The last known routes may be outdated, so they only steer the choice of pools. Only the current
         # routes can reject an address.
         current_routes = read_routes(add_request.network)
@@ -282,12 +285,12 @@ class Plugin:
             add_request.address_space,
             wants=add_request.wants,
             labels=environment.args.labels + sticky.labels,
-            wait_s=WAIT_S - pod.elapsed_s,
+            wait_s=WAIT_S - pod.elapsed_s - search_s,
             name=name,
             sticky=bool(sticky.name),
             sticky_name=sticky.name,
             shared=sticky.shared,
-            exchange=True,
+            exchange=sticky.exchange,
             subject=pod.subject,
             gateways=add_request.gateways,
             other_families=add_request.other_families,
@@ -297,7 +300,7 @@ class Plugin:
         )
         is_static = any(want.within for want in add_request.wants)
         try:
-            response = _expect(Allocated, await self._ask(request), is_static=is_static)
+            response = expect(Allocated, await self._ask(request), is_static=is_static)
         except CniError as error:
             if error.code is Code.IN_USE:
                 raise pod.choice.explain(await name_holder(self._ask, request, error)) from None
@@ -390,7 +393,7 @@ class Plugin:
         return PodInfo(subject, choice, claim=claim, is_late=isinstance(lookup, TimedOutLookup))
 
     async def _list_pools(self, network: str, wait_s: float) -> tuple[Pool, ...]:
-        listing = _expect(PoolList, await self._ask(GetPools(wait_s=wait_s)))
+        listing = expect(PoolList, await self._ask(GetPools(wait_s=wait_s)))
         return tuple(use.pool for use in listing.pools if use.pool.network == network)
 
     def _warn_pod(
@@ -472,41 +475,20 @@ class Plugin:
         if pod.claim is not None:
             return Sticky(claim_name(pod.claim.namespace, pod.claim.name), shared=pod.claim.shared)
         annotation = pod.choice.sticky
+        is_tied = annotation is not None and annotation.values == (TIED_TO_STATEFULSET,)
         if annotation is None:
             is_sticky = bool(pod_name) and add_request.ipam.is_sticky_pod(pod_name)
-        elif annotation.values == (TIED_TO_STATEFULSET,):
-            # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
-            name = await self._choose_sticky_name(environment, add_request, pod_name)
-            return Sticky(name, labels=((STATEFUL_POD_LABEL, pod_name),))
         else:
-            is_sticky = annotation.values == ("true",)
+            is_sticky = is_tied or annotation.values == ("true",)
         if not is_sticky:
             return Sticky()
-        name = await self._choose_sticky_name(environment, add_request, pod_name)
-        return Sticky(name, shared=bool(machine_of(pod_name)))
-
-    async def _choose_sticky_name(
-        self, environment: Environment, add_request: AddRequest, pod_name: str
-    ) -> str:
-        """
-        Returns the name under which an interface keeps its addresses.
-
-        This is the pod's `namespace/name`, with the interface appended if another interface of the same
-        container already uses that name.
-        """
+        # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
+        labels = ((STATEFUL_POD_LABEL, pod_name),) if is_tied else ()
         machine = machine_of(pod_name)
         if machine:  # a VM's pod gets a new name on every restart and migration, so use the VM's name
-            return f"{machine}/{environment.ifname}"
-        response = await self._ask(
-            Lookup(address=name_address_of(pod_name), network=add_request.address_space)
-        )
-        if not isinstance(response, LookupResult) or response.allocation is None:
-            return pod_name
-        holder, _, ifname = response.allocation.key.rpartition("/")
-        container_id = holder.rpartition("/")[2]
-        if container_id == environment.container_id and ifname != environment.ifname:
-            return f"{pod_name}/{environment.ifname}"
-        return pod_name
+            return Sticky(f"{machine}/{environment.ifname}", shared=not is_tied, labels=labels)
+        name, exists = await NameSearch(self._ask, environment, add_request, pod_name).run()
+        return Sticky(name, labels=labels, exchange=exists)
 
     # DEL, CHECK and STATUS
 
@@ -522,11 +504,11 @@ class Plugin:
         response = await self._ask(Release(key=key, network=network))
         if isinstance(response, Refusal) and response.reason is Reason.NOT_FOUND:
             return False
-        return bool(_expect(Released, response).allocations)
+        return bool(expect(Released, response).allocations)
 
     async def _find_allocations(self, key: str) -> tuple[Allocation, ...]:
         """Returns the allocations of a key in all networks."""
-        return _expect(Allocations, await self._ask(GetAllocations(key=key))).allocations
+        return expect(Allocations, await self._ask(GetAllocations(key=key))).allocations
 
     async def _check(self, network: Network, key: str) -> None:
         """Fails unless the key has addresses, and `prevResult` contains all of them."""
@@ -534,7 +516,7 @@ class Plugin:
         response = await self._ask(Lookup(key=key))
         if isinstance(response, Refusal) and (in_other_networks := await self._find_allocations(key)):
             response = await self._ask(Lookup(key=key, network=in_other_networks[0].network))
-        allocation = _expect(LookupResult, response).allocation
+        allocation = expect(LookupResult, response).allocation
         if allocation is None:
             raise CniError(Code.NOTHING_HELD, f"{key} holds no address", "run DEL and ADD again")
         missing = [
@@ -554,7 +536,7 @@ class Plugin:
 
     async def _require_ready(self) -> None:
         """Fails unless the daemon is ready. A full pool is not an error, as that would block all pods."""
-        status = _expect(Status, await self._ask(GetStatus(only_pools=())))
+        status = expect(Status, await self._ask(GetStatus(only_pools=())))
         if not status.ready:
             why = status.why_not_ready or status.state
             raise CniError(Code.NOT_AVAILABLE, f"the daemon is not ready: {why}", "see `weaveipam status`")
@@ -565,18 +547,3 @@ def _labels_of(item: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | No
     if item is None:
         return None
     return tuple(sorted(item.labels.items()))
-
-
-def _expect(kind: type[A], response: Response, *, is_static: bool = False) -> A:
-    """
-    Narrows the node's response to the type that its request returns.
-
-    `is_static` is passed to `error_for_refusal`.
-
-    Raises:
-        CniError: the node rejected the request.
-    """
-    if isinstance(response, Refusal):
-        raise error_for_refusal(response, is_static=is_static)
-    assert isinstance(response, kind), f"{type(response).__name__} is not a response to this request"
-    return response

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -18,6 +19,7 @@ from typing import Any
 
 import pytest
 
+from cni.framing import HEAD, Call, encode_request
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, HttpError, Process
@@ -66,6 +68,25 @@ class Host(Daemon):
         address = self.allocate(f"pod-{name}", name=name, sticky=True)
         self.ask("DELETE", f"/v1/allocations/pod-{name}")
         return address
+
+    def run_pod(self, pod: str, *pools: str) -> list[str]:
+        """Starts and stops a sticky pod with one Multus network for each pool, and returns its addresses."""
+        results = [self._call("ADD", pod, number, pool) for number, pool in enumerate(pools, 1)]
+        for number, pool in enumerate(pools, 1):
+            self._call("DEL", pod, number, pool)
+        return [json.loads(result)["ips"][0]["address"] for result in results]
+
+    def _call(self, verb: str, pod: str, number: int, pool: str) -> bytes:
+        environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": pod, "CNI_IFNAME": f"net{number}"}
+        environ |= {"CNI_NETNS": "/x", "CNI_ARGS": f"K8S_POD_NAMESPACE=shop;K8S_POD_NAME={pod}"}
+        config = {"cniVersion": "1.0.0", "name": pool, "ipam": {"pools": [pool], "sticky": True}}
+        with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as reply:
+            connection.connect(str(self.cni_socket))
+            connection.sendall(encode_request(Call(environ, json.dumps(config).encode())))
+            _, status, size = HEAD.unpack(reply.read(HEAD.size))
+            output = reply.read(size)
+        assert status == 0, output
+        return output
 
     def held(self) -> dict[str, str]:
         """The addresses of the daemon's keys."""
@@ -259,6 +280,18 @@ def test_a_rollout_that_skips_a_release(make_hosts: MakeHosts, sources_of: Sourc
     create_pool(first, 1, hosts.values())
     assert had == {key: address for host in hosts.values() for key, address in host.held().items()}
     assert len(had) == len({*had.values()}) > 250
+
+
+def test_sticky_pods_move_between_releases(make_hosts: MakeHosts, previous: Path) -> None:
+    """Each release finds the names of the other, and this one does so even after a network was removed."""
+    old, new, _ = hosts = make_hosts("abc")
+    run({**dict.fromkeys(hosts), old: previous})
+    create_pool(new, 1, hosts)
+
+    for pod, first in (("db-0", old), ("db-1", new)):
+        addresses = first.run_pod(pod, "pods", "p1")
+        assert addresses == new.run_pod(pod, "pods", "p1") == old.run_pod(pod, "pods", "p1")
+        assert addresses[1:] == new.run_pod(pod, "p1")
 
 
 def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:

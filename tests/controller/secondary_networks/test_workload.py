@@ -46,7 +46,7 @@ class Model:
     service_pools: dict[str, set[int]] = field(default_factory=dict)
     pods: dict[str, Pod] = field(default_factory=dict)
     sticky: dict[str, int] = field(default_factory=dict)
-    """The address of each sticky name, `NAMESPACE/db`."""
+    """The sticky addresses of the pods `NAMESPACE/db`, by the NAD that used each last."""
     numbers: count[int] = field(default_factory=count)
 
     def used(self) -> set[int]:
@@ -126,16 +126,25 @@ class Model:
         pod, text = f"{namespace}/{name}", await self.site.add(nad, name, node)
         if not text:
             return
-        address, kept = _number(text), self.sticky.pop(pod, None)
+        address, kept = _number(text), self._take_sticky(nad) if is_sticky else None
         assert address in self.nads[nad] - self.used(), f"{pod} got {text}"
         assert address == kept or kept not in self.nads[nad], f"{pod} lost its address {kept}"
         self.pods[pod] = Pod(nad, node, address)
         if is_sticky:
-            self.sticky[pod] = address
+            self.sticky[nad] = address
         status = json.dumps([{"name": nad, "ips": [f"{PREFIX}{address}"]}])
         about = {"name": name, "annotations": {NETWORK_STATUS: status}}
         spec = {"containers": [{"name": "main", "image": "main"}]}
         await self.site.admin.create(PODS, {"metadata": about, "spec": spec}, namespace)
+
+    def _take_sticky(self, nad: str) -> int | None:
+        """Removes and returns the pod's address from this NAD, or else its address in this NAD's range."""
+        if nad in self.sticky:
+            return self.sticky.pop(nad)
+        for other, address in self.sticky.items():
+            if split(other)[0] == split(nad)[0] and address in self.nads[nad]:
+                return self.sticky.pop(other)
+        return None
 
     async def delete_pod(self, pod: str = "") -> None:
         """Deletes a pod."""

@@ -10,15 +10,16 @@ import pytest
 
 from cni.framing import Call
 from cni.plugin import Plugin
-from ring.address import parse_cidr
+from ring.address import format_address, parse_cidr
 from support.cluster import Cluster, MakeCluster
 from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.codec import decode_record, encode_record
 from weaveipam.core.protocol.records import ConfigRecord
 from weaveipam.core.protocol.requests import Refusal, Request, Response
-from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release
+from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Want
 from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged
+from weaveipam.core.protocol.requests.status import Status
 from weaveipam.core.protocol.values import Pool, PoolRange, is_identical
 
 
@@ -40,6 +41,8 @@ class Runtime:
     async def ask(self, request: Request) -> Response:
         """Passes a request of the plugin to the node."""
         answer: Response = self.cluster.answer(self.node, request)
+        if isinstance(answer, Status) and not answer.ready:
+            self.cluster.run(1)  # virtual time must pass while the plugin polls
         return answer
 
     async def call(
@@ -357,6 +360,123 @@ async def test_each_interface_of_a_pod_has_its_addresses_back(cluster: MakeClust
 
     assert [["10.1.0.0/24"], ["10.2.0.0/24"], ["10.1.0.1/24"]] == seen[0]
     assert seen[0] == seen[1]
+
+
+async def run_pod(runtime: Runtime, node: str, interfaces: str, pool: str = "") -> dict[str, Any]:
+    """
+    Starts and stops a sticky pod, and returns its addresses by network.
+
+    `interfaces` lists `IFNAME=NETWORK`. A network uses `pool`, or else the pool with its own name.
+    """
+    runtime.node = node
+    networks = dict(text.split("=") for text in interfaces.split())
+    addresses = {
+        name: await runtime.add("c", sticky(pool or name), ifname=ifname, pod="web-0", name=name)
+        for ifname, name in networks.items()
+    }
+    for ifname, name in networks.items():
+        await runtime.call("DEL", "c", {}, ifname, name=name)
+    return addresses
+
+
+def three_networks(cluster: Cluster) -> Runtime:
+    """The nodes a, b and c, with the pools x, y and z."""
+    runtime = Runtime(cluster, "x=10.1.0.0/24", "y=10.2.0.0/24", "z=10.3.0.0/24", nodes="abc")
+    cluster.run(10)
+    return runtime
+
+
+EDITS = [
+    ("one=x two=y", "two=y"),
+    ("net1=y", "eth0=x net1=y"),
+    ("eth0=x net1=y", "net1=y"),
+    ("net1=x net2=y", "net1=y"),
+    ("net1=x net2=y", "net1=y net2=x"),
+    ("net1=y", "data=y"),
+]
+"""The sticky interfaces of a pod, before and after an edit."""
+INSERTION = ("eth0=x net1=y", "eth0=x net1=z net2=y")
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "pool"), [*((*edit, pool) for edit in EDITS for pool in ("", "x")), (*INSERTION, "")]
+)
+async def test_an_address_does_not_depend_on_other_interfaces(
+    cluster: MakeCluster, before: str, after: str, pool: str
+) -> None:
+    """Each network keeps its address when a pod moves, and its interfaces are edited and then restored."""
+    runtime = three_networks(cluster())
+    first = await run_pod(runtime, "a", before, pool)
+    second = await run_pod(runtime, "b", after, pool)
+
+    assert all(isinstance(addresses, list) for addresses in second.values())
+    assert first | second == second | first
+    assert first == await run_pod(runtime, "c", before, pool)
+    assert second == await run_pod(runtime, "c", after, pool)
+
+
+@pytest.mark.parametrize(("before", "after"), [*EDITS, INSERTION])
+async def test_names_without_a_known_interface_keep_their_addresses(
+    cluster: MakeCluster, before: str, after: str
+) -> None:
+    """Names as 0.8.0 stored them are found from another node, even if the pod's interfaces have changed."""
+    runtime = three_networks(cluster())
+    stored: dict[str, list[str]] = {}
+    for ifname, pool in (text.split("=") for text in before.split()):
+        name = f"db/web-0/{ifname}" if stored else "db/web-0"
+        request = Allocate("old", wants=(Want(pools=(pool,)),), name=name, sticky=True)
+        (assigned,) = runtime.cluster.allocate("a", "old", request).client_addresses
+        stored[pool] = [f"{format_address(assigned.family, assigned.range.start)}/24"]
+        await runtime.ask(Release("old"))
+
+    found = await run_pod(runtime, "b", after)
+
+    assert stored | found == found | stored
+    assert stored == await run_pod(runtime, "c", before)
+
+
+async def test_new_names_are_spelled_as_in_earlier_releases(cluster: MakeCluster) -> None:
+    """The first sticky interface gets the pod's own name, under which a daemon of 0.8.0 looks for it."""
+    runtime = three_networks(cluster())
+    await run_pod(runtime, "a", "net1=x net2=y")
+
+    assert ["name/db/web-0", "name/db/web-0/net2"] == runtime.keys()
+
+
+async def test_an_interface_waits_for_the_node_that_has_its_name(cluster: MakeCluster) -> None:
+    """An interface gets no new address while its name is on a node that is down, but new pods start."""
+    runtime = three_networks(cluster())
+    first = await run_pod(runtime, "a", "net1=x net2=y")
+    await runtime.ask(Release("name/db/web-0"))
+    runtime.cluster.crash("a")
+    runtime.cluster.run(30)
+
+    assert {"y": 11} == await run_pod(runtime, "b", "net1=y")
+    assert isinstance(await runtime.add("new", sticky("y"), ifname="net1", pod="web-1"), list)
+    runtime.cluster.start("a")
+    runtime.cluster.run(30)
+    assert {"y": first["y"]} == await run_pod(runtime, "b", "net1=y")
+
+
+async def test_an_isolated_node_serves_the_names_that_it_has(cluster: MakeCluster) -> None:
+    """A pod restarts on an isolated node, although the name of its removed interface cannot be read."""
+    runtime = three_networks(cluster())
+    await run_pod(runtime, "a", "net1=x net2=y")
+    before = await run_pod(runtime, "b", "net1=y")
+    for node in "ac":
+        runtime.cluster.crash(node)
+
+    assert before == await run_pod(runtime, "b", "net1=y")
+
+
+async def test_new_pods_start_right_after_a_node_has_failed(cluster: MakeCluster) -> None:
+    """A new pod does not wait for gossip to notice that the owner of an unused name is down."""
+    runtime = three_networks(cluster())
+    await run_pod(runtime, "a", "net1=x")
+    runtime.cluster.crash("c")
+
+    for pod in ("web-1", "web-2", "web-3"):
+        assert isinstance(await runtime.add(pod, sticky("x"), ifname="net1", pod=pod), list)
 
 
 async def test_a_pod_that_runs_elsewhere_is_not_served_twice(cluster: MakeCluster) -> None:

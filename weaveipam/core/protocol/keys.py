@@ -19,6 +19,28 @@ from ring.address import Family, format_address
 CNI = "cni/"
 """The prefix of the keys of CNI containers."""
 
+_ATTACHMENT = re.compile(CNI + r"(?P<network>[^/]+)/(?P<container>[^/]+)/(?P<ifname>[^/]+)")
+
+
+def interface_of(key: str) -> str:
+    """
+    Returns the CNI network and the interface in a container's key, or "" for any other key.
+
+    >>> interface_of("cni/storage/4f2a/net1")
+    'storage/net1'
+    """
+    match = _ATTACHMENT.fullmatch(key)
+    return f"{match['network']}/{match['ifname']}" if match else ""
+
+
+def are_siblings(key: str, other: str) -> bool:
+    """Returns whether two keys belong to different interfaces of the same container."""
+    first, second = _ATTACHMENT.fullmatch(key), _ATTACHMENT.fullmatch(other)
+    if first is None or second is None:
+        return False
+    return first["container"] == second["container"] and first["ifname"] != second["ifname"]
+
+
 GATEWAY = "gateway/"
 """The prefix of the keys that reserve gateway addresses."""
 

@@ -26,7 +26,7 @@ from ring.address import Family, Range, meeting
 from ring.limits import NAME_BYTES_MAX, Address, Between, PrefixLength, Size
 from ring.ring import Peer, Run
 from weaveipam.core.protocol.field_flags import Flag
-from weaveipam.core.protocol.keys import CLUSTER, idle_name_key, shared_key
+from weaveipam.core.protocol.keys import CLUSTER, idle_name_key, interface_of, shared_key
 
 DEFAULT_NETWORK = "default"
 """The network that always exists."""
@@ -569,6 +569,8 @@ The only allocation label that survives a release.
 
 Its value is `NAMESPACE/POD`. It marks a sticky name whose lifetime is tied to that pod's StatefulSet.
 """
+INTERFACE_LABEL = "weaveipam.io/interface"
+"""The label in which an idle sticky name keeps `Allocation.interface`. The electors' replicas omit it."""
 KEPT_FROM_LABEL = "weaveipam.io/kept-from"
 """The label that names the removed member that had a durable allocation. A repeated request deletes it."""
 MANAGED_BY_LABEL = "weaveipam.io/managed-by"
@@ -659,6 +661,18 @@ class Allocation(NamedTuple):
         """Returns the allocation that reserves these addresses for their sticky name after a release."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
         return self._replace(key=idle_name_key(self.name), durable=True, labels=labels, ttl_s=None)
+
+    @property
+    def interface(self) -> str:
+        """The pod interface that used the addresses last, as `CNI-NETWORK/IFNAME`. Empty if unknown."""
+        return interface_of(self.key) or dict(self.labels).get(INTERFACE_LABEL, "")
+
+    def as_released(self) -> Allocation:
+        """Works like `as_idle`, but also records the interface that has used the addresses."""
+        idle = self.as_idle()
+        if not self.interface:
+            return idle
+        return idle._replace(labels=tuple(sorted((*idle.labels, (INTERFACE_LABEL, self.interface)))))
 
     @property
     def lacks_idle_timestamp(self) -> bool:

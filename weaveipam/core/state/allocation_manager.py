@@ -241,7 +241,7 @@ class AllocationManager:
             local.changes.freed += allocation.ranges
             is_sticky = allocation.name and not (allocation.is_idle or allocation.cluster_wide)
             if is_sticky and keeps_names and not local.foreign.includes(allocation):
-                idle_allocation = local.with_timestamp(allocation.as_idle(), now)
+                idle_allocation = local.with_timestamp(allocation.as_released(), now)
                 steps.append(self.move_to_key(allocation, idle_allocation, ending=ending))
             else:
                 released.append(allocation)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from ring.address import Family, Range, subtract
+from ring.address import Family, Range, subtract, union
 from ring.ring import Peer
 from simulations.checkers.base import Address, PendingRequests, format_address
 from simulations.simulator.facts import (
@@ -141,7 +141,7 @@ class Policies:
         self, request: Allocate, want: Want, family: Family, node_labels: Labels
     ) -> Range | None:
         """Returns the address that a want selects by index or by name, or None if there is no known one."""
-        if request.network in self._changed_networks or want.within or want.prefix_length is not None:
+        if request.network in self._changed_networks or want.prefix_length is not None:
             return None
         pools = self._serving_pools(request, want, node_labels)
         if want.index is not None:
@@ -154,6 +154,7 @@ class Policies:
             preallocation.address
             for preallocation in preallocations
             if preallocation.name == request.name and preallocation.family is family
+            if not want.within or any(preallocation.address in addresses for addresses in want.within)
         )
         return next((Range(address, address + 1) for address in preallocated), None)
 
@@ -376,7 +377,10 @@ def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labe
     # A request for one specific address may use any pool, regardless of `manual` and selectors.
     if len(want.within) == 1 and want.within[0].size == 1:
         return ""
-    if pool.manual and not (want.ranged and pool.is_derived):
+    is_inside = not subtract(
+        union(want.within), [part.range for part in pool.ranges if part.family is want.family]
+    )
+    if pool.manual and not (want.ranged and (pool.is_derived or is_inside)):
         return f"pool {pool.name} is manual"
     if selects:
         return ""

@@ -42,6 +42,8 @@ The controller derives such pools from Multus NetworkAttachmentDefinitions (NADs
 """
 NAMES = ("vm1", "vm2", "vm3", "vm4")
 """The names for which pools can have pre-allocated addresses."""
+RANGED_NAMES = NAMES[2:]
+"""The names whose clients request a range, which may or may not contain their pre-allocated address."""
 RESERVED_DIVISOR = 8
 """The divisor that limits both the reserved and the pre-allocated addresses to a fraction of a range."""
 COOLDOWNS_S = (0, 1, 3)
@@ -221,7 +223,12 @@ def _request_by_label(_pool: Pool, _pool_names: tuple[str, ...], rng: Random) ->
 def _request_by_name(pool: Pool, pool_names: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request with a name, which gets the name's pre-allocated address if there is one."""
     names = [preallocation.name for preallocation in pool.preallocations] or NAMES
-    return RequestOptions(wants=(Want(pools=pool_names),), name=rng.choice(names))
+    name, want = rng.choice(names), Want(pools=pool_names)
+    if name in RANGED_NAMES:
+        first = pool.ranges[0]
+        within = Range(first.range.start + first.range.size // 4, first.range.stop)
+        want = Want(first.family, pool_names, (within,), ranged=True, shared=True)
+    return RequestOptions(wants=(want,), name=name)
 
 
 def _request_by_index(pool: Pool, _pool_names: tuple[str, ...], rng: Random) -> RequestOptions:

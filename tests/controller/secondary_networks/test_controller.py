@@ -73,6 +73,22 @@ async def test_pools_are_created_and_widened_while_a_node_is_down(
         assert (await site.add("wide", "web")).startswith("10.32.1."), "the pod network's pool comes last"
 
 
+async def test_each_replica_gets_its_preallocated_address(
+    any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
+) -> None:
+    """Pods get the addresses that were pre-allocated in their NAD's WeavePool, as in the Multus guide."""
+    async with running(any_kubeconfig, [daemon], tmp_path) as site:
+        await site.put("lan", "192.168.50.0/24", range_start="192.168.50.30", range_end="192.168.50.70")
+        await site.event("lan", "PoolCreated")
+        await site.rest()
+        fixed = {"default/db-0": ["192.168.50.40"], "default/db-1": ["192.168.50.41"]}
+        await site.admin.patch(POOLS, LAN, {"spec": {"preallocate": fixed}})
+        await site.run.hasten(lambda: asyncio.to_thread(site.pools()[LAN]["definition"].get, "preallocate"))
+
+        assert "192.168.50.41/24" == await site.add("lan", "db-1")
+        assert "192.168.50.40/24" == await site.add("lan", "db-0")
+
+
 async def test_addresses_of_another_ipam_are_not_assigned_again(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:

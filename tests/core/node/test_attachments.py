@@ -489,6 +489,54 @@ async def test_a_pod_that_runs_elsewhere_is_not_served_twice(cluster: MakeCluste
     assert ["10.1.0.0/24"] == await runtime.add("c2", sticky("old"), pod="web-0")
 
 
+LAN = parse_pool({"name": "lan", "ranges": ["10.5.0.0/24"]})
+FIXED_LAN = apply_patch(LAN, {"preallocate": {"db/web-0": "10.5.0.40"}})
+LAN_CONFIGURATIONS = [{"range": "10.5.0.0/24"}, {"subnet": "10.5.0.0/24"}, {"pools": ["lan"]}]
+
+
+@pytest.mark.parametrize("ipam", LAN_CONFIGURATIONS, ids=repr)
+@pytest.mark.parametrize("is_sticky", [False, True])
+async def test_one_interface_gets_the_preallocated_address(
+    cluster: MakeCluster, ipam: dict[str, Any], *, is_sticky: bool
+) -> None:
+    """On any node, the first interface gets the pre-allocated address, and a second container must wait."""
+    runtime, ipam = Runtime(cluster(), FIXED_LAN, nodes="ab"), {**ipam, "sticky": is_sticky}
+    runtime.cluster.run(5)
+    for node in "ba":
+        runtime.node = node
+        found = [await runtime.add("c", ipam, ifname=name, pod="web-0") for name in ("net1", "net2") * 2]
+
+        assert ["10.5.0.40/24"] == found[0] != found[1]
+        assert isinstance(found[1], list)
+        assert found[:2] == found[2:]
+        assert await runtime.add("next", ipam, ifname="net1", pod="web-0") == 101
+        for name in ("net1", "net2"):
+            await runtime.call("DEL", "c", ipam, name)
+
+
+async def test_a_preallocation_outside_the_range_is_ignored(cluster: MakeCluster) -> None:
+    """A pod gets an address in its network's range, even if another one is pre-allocated to it."""
+    runtime = Runtime(cluster(), FIXED_LAN)
+    ipam = {"range": "10.5.0.0/24", "range_start": "10.5.0.50"}
+
+    assert ["10.5.0.50/24"] == await runtime.add("c", ipam, pod="web-0")
+
+
+@pytest.mark.parametrize("ipam", LAN_CONFIGURATIONS, ids=repr)
+async def test_a_sticky_address_outranks_a_preallocation(cluster: MakeCluster, ipam: dict[str, Any]) -> None:
+    """A pod gets a newly pre-allocated address only after its sticky name has been released."""
+    runtime, ipam = Runtime(cluster(), LAN), {**ipam, "sticky": True}
+    runtime.cluster.run(10)
+    before = await runtime.add("c1", ipam, pod="web-0")
+    assert PoolChanged(FIXED_LAN) == await runtime.ask(ChangePool("lan", LAN, FIXED_LAN))
+
+    for container in ("c1", "c2"):
+        assert before == await runtime.add(container, ipam, pod="web-0")
+        await runtime.call("DEL", container, ipam)
+    await runtime.ask(Release("name/db/web-0"))
+    assert ["10.5.0.40/24"] == await runtime.add("c3", ipam, pod="web-0")
+
+
 def range_set(*subnets: str) -> dict[str, Any]:
     """An `ipam` block with one set of ranges."""
     return {"type": "weaveipam", "ranges": [[{"subnet": subnet} for subnet in subnets]]}

@@ -149,7 +149,9 @@ def test_an_index_outside_the_pool_is_refused() -> None:
 
 def test_a_name_gets_its_pre_allocated_address() -> None:
     """A name gets its pre-allocated address, or any address if it has none in that family."""
-    assert AddressQuery(V4, (APART,), (Range(33, 34),), 1) == resolved(Want(), name="vm")
+    ordinary = resolved(Want())
+    assert isinstance(ordinary, AddressQuery)
+    assert AddressQuery(V4, (APART,), (Range(33, 34),), 1, ordinary=ordinary) == resolved(Want(), name="vm")
     assert AddressQuery(V6, (PoolSlice("kept", V6),), (), 1) == resolved(Want(Family.V6), name="vm")
     assert AddressQuery(V4, (OPEN,), (), 1) == resolved(Want(), name="another")
 

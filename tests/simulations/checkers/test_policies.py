@@ -137,6 +137,10 @@ FOUND = {
     "static IP of another name": (one(exact("10.0.0.3"), "10.0.0.3", name="old"), "reserves it for vm"),
     "reserved and kept for another": (one(exact("10.0.0.9"), "10.0.0.9"), "reserves it for old"),
     "not the one kept for the name": (one(BLUE, "10.0.0.6", name="vm"), "should have received 10.0.0.3"),
+    "not the one kept for the name in its range": (
+        one(exact("10.0.0.2-10.0.0.7", "blue"), "10.0.0.6", name="vm"),
+        "should have received 10.0.0.3",
+    ),
     "another number": (one(Want(Family.V4, ("blue",), index=6), "10.0.0.7"), "should have received 10.0.0.6"),
     "another address": (one(exact("10.0.0.6"), "10.0.0.7"), "a different address was requested"),
     "another family": (one(Want(Family.V6, ("blue",)), "10.0.0.6"), "IPv6 was requested"),
@@ -146,6 +150,10 @@ FOUND = {
         "pods was not selected",
     ),
     "a pool that must be named": (one(ANY, "10.0.1.1"), "green is manual"),
+    "a manual pool that has only a part of the range": (
+        one(Want(Family.V4, within=exact("10.0.1.0/24").within, ranged=True), "10.0.1.1"),
+        "green is manual",
+    ),
     "a pool for other pods": (one(ANY, "10.0.2.6"), "pods do not match"),
     "a pool for other namespaces": (one(ANY, "10.0.3.6", subject=WEB), "team do not match"),
     "a pool for other nodes": (one(ANY, "10.0.4.6", zone="b"), "zone do not match"),

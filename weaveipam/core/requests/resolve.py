@@ -60,6 +60,12 @@ class AddressQuery:
     """Whether `within` is a range to choose from, even if it contains a single address. See `Want`."""
     fallback_slices: frozenset[PoolSlice] = frozenset()
     """The fallback slices, which are used only if no member has a free address in the slices before them."""
+    ordinary: AddressQuery | None = None
+    """
+    If the query is for a pre-allocated address, the query that would apply without the pre-allocation.
+
+    A key or sticky name keeps an address that matches it, and a container's other interfaces use it.
+    """
 
     def of(self, wanted: Callable[[PoolSlice], bool]) -> AddressQuery:
         """Returns this query with only the slices that `wanted` accepts."""
@@ -85,6 +91,8 @@ class AddressQuery:
 
     def accepts(self, assigned: Assigned) -> bool:
         """Returns whether an allocated address or block satisfies the query."""
+        if self.ordinary is not None and self.ordinary.accepts(assigned):
+            return True
         return (
             assigned.family is self.ring.family
             and assigned.range.size == self.size
@@ -144,6 +152,8 @@ def _resolve_uncached(
             query = choice.query(family)
             if isinstance(query, Refusal):
                 return query
+            if query.ordinary is not None and any(query.within == other.within for other in queries):
+                query = query.ordinary  # an earlier want gets the pre-allocated address
             queries.append(query)
     if request.other_families:
         queries += _other_family_queries(
@@ -323,7 +333,7 @@ class _Choice:
 
     def query(self, family: Family) -> AddressQuery | Refusal:
         """Returns the query for this want in one family, or a `Refusal`."""
-        want, pools, ring = self.want, self.pools, RingId(self.request.network, family)
+        want, ring = self.want, RingId(self.request.network, family)
         if any(addresses.stop > family.size for addresses in want.within):
             return Refusal(
                 Reason.INVALID, f"the requested range ends after the last IPv{int(family)} address"
@@ -335,10 +345,20 @@ class _Choice:
         within: Sequence[Range] | Refusal = want.within
         if want.index is not None:
             within = self._address_at_index(want.index, ring)
-        elif not want.within and size == 1:
-            within = self._preallocated_address(family)
         if isinstance(within, Refusal):
             return within
+        query = self._query_within(ring, within, size)
+        preallocated = self._preallocated_address(family, within) if size == 1 else ()
+        if not preallocated:
+            return query
+        fixed = self._query_within(ring, preallocated, size)
+        if isinstance(fixed, Refusal):
+            return fixed
+        return replace(fixed, ranged=False, ordinary=None if isinstance(query, Refusal) else query)
+
+    def _query_within(self, ring: RingId, within: Sequence[Range], size: int) -> AddressQuery | Refusal:
+        """Returns the query for `size` addresses in `within`, or anywhere in the pools if that is empty."""
+        want, pools, family = self.want, self.pools, ring.family
         slices = [PoolSlice(name, ring) for name in self.names]
         if len(within) == 1 and within[0].size == size:
             preallocated_to = pools.preallocated_to(ring, within[0])
@@ -407,13 +427,20 @@ class _Choice:
         )
         return Refusal(Reason.INVALID, detail)
 
-    def _preallocated_address(self, family: Family) -> tuple[Range, ...]:
-        """Returns the first address that a candidate pool has preallocated to the request's name, if any."""
-        if self.request.name:
-            for pool in self.names:
-                for preallocation in self.pools[pool].preallocations:
-                    if preallocation.name == self.request.name and preallocation.family is family:
-                        return (Range(preallocation.address, preallocation.address + 1),)
+    def _preallocated_address(self, family: Family, within: Sequence[Range]) -> tuple[Range, ...]:
+        """
+        Returns the first address that a candidate pool has preallocated to the request's name, if any.
+
+        The address must be in `within`, unless that is empty.
+        """
+        if not self.request.name:
+            return ()
+        for pool in self.names:
+            for preallocation in self.pools[pool].preallocations:
+                if preallocation.name != self.request.name or preallocation.family is not family:
+                    continue
+                if not within or any(preallocation.address in addresses for addresses in within):
+                    return (Range(preallocation.address, preallocation.address + 1),)
         return ()
 
     def _why_no_address(self, ring: RingId, within: Sequence[Range]) -> Refusal:

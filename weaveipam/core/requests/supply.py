@@ -16,6 +16,7 @@ from dataclasses import replace
 from functools import partial
 
 from weaveipam.core.protocol.effects import Step
+from weaveipam.core.protocol.keys import are_siblings
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Allocation, Assigned
@@ -59,6 +60,7 @@ class Supply:
             The restricted queries, a `Refusal`, or None if the request must wait until this node has claimed
             its block in a pool with `per_node`.
         """
+        queries = [self._yield_to_sibling(query, request.key) for query in queries]
         for query in queries:
             refusal = None if request.restoring else why_blocked(self._local, query, request.key)
             if (refusal := refusal or why_service_pool_unavailable(self._local, query, request)) is not None:
@@ -68,6 +70,15 @@ class Supply:
         if self._local.pools.disabled_or_limited:  # a fast path, because there may be thousands of pools
             queries = [query.of(partial(self._local.can_allocate, query.size)) for query in queries]
         return self._block_limits.limit(queries, sticky=sticky)
+
+    def _yield_to_sibling(self, query: AddressQuery, key: str) -> AddressQuery:
+        """Returns the query without its pre-allocated address if another interface of the pod has that."""
+        if query.ordinary is None:
+            return query
+        holder = self._local.allocations.at(query.ring, query.within[0].start)
+        if holder is not None and are_siblings(holder.key, key):
+            return query.ordinary
+        return query
 
     def take_all(
         self, queries: Iterable[AddressQuery], waiting: WaitingClient, now: float

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 from cni.codes import CONFIGURATION_REMEDIES, CniError, Code
+from cni.virtual_machines import machine_of
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import did_you_mean
@@ -203,7 +204,10 @@ def _applies(sticky: AnnotationValue, pod: Pod | None) -> bool:
     """
     if sticky.values == (TIED_TO_STATEFULSET,):
         return pod is not None and pod.is_stateful
-    return sticky.values == ("false",) or pod is None or pod.has_stable_name
+    if sticky.values == ("false",) or pod is None:
+        return True
+    # A virtual machine's pods have generated names, but keep their addresses under the machine's name.
+    return pod.has_stable_name or bool(machine_of(f"{pod.namespace}/{pod.name}"))
 
 
 def _annotation_values(lookup: PodLookup, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:

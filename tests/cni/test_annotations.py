@@ -169,3 +169,11 @@ def test_the_manual_lists_all_annotations() -> None:
     page = (Path(__file__).parents[2] / "docs" / "kubernetes" / "pod-addresses.md").read_text()
 
     assert [] == [each.key for each in ANNOTATIONS if f"`{each.key}" not in page]
+
+
+def test_a_virtual_machine_is_sticky_despite_its_generated_name() -> None:
+    """The `sticky` annotation applies to the pod of a virtual machine, although the pod's name changes."""
+    annotations = {"weaveipam.io/sticky": "true"}
+    launcher = replace(POD, name="virt-launcher-vm-x7k2p", annotations=annotations, has_stable_name=False)
+
+    assert read_annotations(PodLookup(launcher, None), "eth0").sticky is not None

@@ -58,6 +58,28 @@ async def following(access: Access, reports: list[Report]) -> AsyncIterator[PodC
                 await task
 
 
+async def test_generated_names_are_not_stable(any_kubeconfig: Path) -> None:
+    """A name that the API server has generated is not stable, unlike one that a controller has chosen."""
+    access = from_kubeconfig([any_kubeconfig])
+    owner = {"apiVersion": "example.org/v1", "kind": "StatefulSet", "name": "db", "uid": "1"}
+    cases = [
+        (pod("", generateName="run-"), False),
+        (pod("", generateName="long" * 20), False),
+        (pod("db-0", generateName="db-"), True),
+        (pod("db-alpha", generateName="db-"), True),
+        (pod("db-24567", generateName="db-", ownerReferences=[owner]), True),
+    ]
+    async with Client(access) as client, following(access, []) as cache:
+        await client.create(NAMESPACES, {"metadata": {"name": "batch"}})
+        for item, is_stable in cases:
+            name = (await client.create(PODS, item, "batch"))["metadata"]["name"]
+            found = (await cache.find("batch", name)).pod
+            await client.delete(PODS, name, "batch")
+
+            assert found is not None
+            assert is_stable == found.has_stable_name, name
+
+
 async def test_pods_are_found(any_kubeconfig: Path) -> None:
     """The cache has the pods of its own node, and treats a different UID as a different pod."""
     access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import math
+import re
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -60,6 +61,10 @@ DAEMON_LABEL = ("app.kubernetes.io/name", "weaveipam")
 
 RENAMING_OWNER_KINDS = ("DaemonSet", "Job", "ReplicaSet", "ReplicationController")
 """The kinds of owners that give each new pod a different name. A Deployment's pods belong to a ReplicaSet."""
+RANDOM_SUFFIX = re.compile(r"[bcdfghjklmnpqrstvwxz2456789]{5}")
+"""What the API server appends to `generateName`."""
+GENERATE_NAME_MAX = 58
+"""The length to which the API server truncates `generateName`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -365,6 +370,7 @@ def _reduce_object(item: Object) -> Object:
     metadata_keys = (
         "namespace",
         "name",
+        "generateName",
         "uid",
         "resourceVersion",
         "labels",
@@ -398,9 +404,18 @@ def _parse_pod(item: Object) -> Pod:
         bool(item["spec"]["hostNetwork"]),
         status["phase"],
         metadata.get("deletionTimestamp") or "",
-        not any(owner["kind"] in RENAMING_OWNER_KINDS for owner in owners),
+        _has_stable_name(metadata),
         any((owner.get("apiVersion"), owner["kind"]) == ("apps/v1", "StatefulSet") for owner in owners),
     )
+
+
+def _has_stable_name(metadata: Object) -> bool:
+    kinds = {owner["kind"] for owner in metadata.get("ownerReferences") or ()}
+    if "StatefulSet" in kinds:  # its pods have a `generateName` too, and an ordinal can have five digits
+        return True
+    name, prefix = metadata["name"], metadata.get("generateName", "")[:GENERATE_NAME_MAX]
+    is_generated = prefix and name.startswith(prefix) and RANDOM_SUFFIX.fullmatch(name, len(prefix))
+    return not is_generated and kinds.isdisjoint(RENAMING_OWNER_KINDS)
 
 
 def _parse_namespace(item: Object) -> Namespace:

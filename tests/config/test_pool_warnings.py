@@ -1,11 +1,13 @@
-"""The warning about a pool that contains a node."""
+"""The warnings about pools that are valid, but probably a mistake."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from weaveipam.config.config import load
 from weaveipam.config.pool_warnings import node_in_pool
 
 LAN = {"name": "lan", "ranges": ["192.0.2.0/24", {"range": "2001:db8::/64", "prefix_length": 48}]}
@@ -33,3 +35,26 @@ def test_other_nodes_and_pools_get_no_warning() -> None:
         assert "" == node_in_pool(
             LAN | settings, [{"name": "n1", "endpoint": "192.0.2.7:1", "state": "alive"}]
         )
+
+
+@pytest.mark.parametrize(
+    ("settings", "ignored"),
+    [
+        ('per_node = "/26"\ngateway = "10.0.0.1"', "gateway 10.0.0.1"),
+        ('per_node = "/26"\nprefix_length = 16', "prefix_length 16"),
+        ('per_node = "/26"\ngateway = "none"', ""),
+        ('per_node = "/26"', ""),
+        ('block_size = "/26"\ngateway = "10.0.0.1"\nprefix_length = 16', ""),
+    ],
+)
+def test_settings_that_per_node_blocks_override_are_named(
+    tmp_path: Path, settings: str, ignored: str
+) -> None:
+    """A pool with per-node blocks gets a warning only if it specifies a gateway or a prefix length."""
+    file = tmp_path / "config.toml"
+    file.write_text(f'[[pool]]\nname = "lan"\nranges = ["10.0.0.0/24"]\n{settings}\n')
+
+    warnings = load({}, {}, file, host_name="host").warnings
+
+    assert bool(ignored) == bool(warnings)
+    assert all(f"override {ignored}:" in text for text in warnings)

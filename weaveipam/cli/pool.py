@@ -23,7 +23,7 @@ from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
 from weaveipam.cli.pool_usage import POOL_COLUMNS, cluster_rows, node_tables, read_cluster_counts, with_counts
 from weaveipam.cli.status import pools
 from weaveipam.client.sync_transport import path_of
-from weaveipam.config.pool_warnings import node_in_pool
+from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 
 COLUMNS = "name network ranges gateways excluded+ disabled kind+"
 
@@ -193,12 +193,13 @@ def _change(method: str, path: str, timeout: float, body: object = None, *, drai
 
 def warn_about_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None:
     """
-    Warns if a pool that was just changed contains the address of a node.
+    Warns if a pool that was just changed contains the address of a node, or ignores some of its settings.
 
     `changed` returns the pools to check. Errors are ignored, because the change has already succeeded.
     """
     with suppress(Failure, Refused):
         members = ask("GET", "/v1/members")
         for document in changed():
-            if warning := node_in_pool(document["definition"], members):
+            table = document["definition"]
+            for warning in filter(None, (node_in_pool(table, members), ignored_settings(table))):
                 note(f"warning: {warning}")

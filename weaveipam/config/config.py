@@ -33,7 +33,9 @@ from weaveipam.config.options import (
     options_of,
     switch,
 )
+from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pool_settings import name_problem
+from weaveipam.config.pool_warnings import ignored_settings
 from weaveipam.config.pools import parse_pools
 from weaveipam.config.routes import ROUTES
 from weaveipam.config.sections import parse_settings
@@ -358,11 +360,15 @@ def load(
         return replace(config, pools=(), options={**options, "pool": options["pool"]._replace(value=[])})
     if problems:
         raise ConfigError("\n".join(problems))
+    warnings = (ignored_settings(pool_table(pool)) for pool in config.pools if pool.per_node)
+    config = replace(config, warnings=tuple(filter(None, warnings)))
     if file is None or config.kubernetes:  # on Kubernetes, flags and WeavePools can supply everything
         return config
     if any(option.source == "file" or option.overridden is not None for option in options.values()):
         return config
-    return replace(config, warnings=(f"{file} sets no option. Check that it is the right file",))
+    return replace(
+        config, warnings=(*config.warnings, f"{file} sets no option. Check that it is the right file")
+    )
 
 
 def pools_in(text: str, where: str) -> tuple[Pool, ...]:

@@ -7,6 +7,28 @@ from typing import Any
 
 from ring.address import parse_address, parse_range
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
+from weaveipam.core.protocol.wording import listed
+
+
+def ignored_settings(table: Mapping[str, Any]) -> str:
+    """
+    Returns a warning if per-node blocks override a pool's gateway or prefix length, and otherwise "".
+
+    `table` is the pool's `definition`, as returned by the HTTP API.
+    """
+    if not table.get("per_node"):
+        return ""
+    entries = [part for part in table["ranges"] if not isinstance(part, str)]
+    settings = {
+        f"{key} {part[key]}" for part in entries for key in ("gateway", "prefix_length") if part.get(key)
+    }
+    if not settings:
+        return ""
+    return (
+        f"pool {table['name']} has per-node blocks, which override {listed(sorted(settings))}: a pod gets "
+        "the prefix length of its node's block, and a gateway in that block. If all nodes share one "
+        "subnet and router, use block_size instead of per_node or pod_cidr"
+    )
 
 
 def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]]) -> str:

@@ -173,6 +173,16 @@ async def test_a_pool_with_a_node_gets_a_warning(
         await cluster.until_told(item, {"Changed", "ContainsNode"})
 
 
+async def test_a_pool_with_an_ignored_gateway_gets_a_warning(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A pool gets a warning if its per-node blocks override its gateway."""
+    pool = new("racks", ranges=["10.77.0.0/24"], perNode=["/26"], gateway="10.77.0.1")
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        item = await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
+        await cluster.until_told(item, {"Changed", "SettingsIgnored"})
+
+
 async def follow_and_count(cluster: Cluster) -> None:
     """Pools that exist get objects, with exact and short counts."""
     pods = await cluster.until("pods", lambda item: (item.get("status") or {}).get("ipv6"))

@@ -14,7 +14,7 @@ from contextlib import suppress
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.config import pools_in
 from weaveipam.config.pool_printer import pool_table
-from weaveipam.config.pool_warnings import node_in_pool
+from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller
@@ -196,6 +196,8 @@ class ConfigSync:
                 await self._record(item, Event(DRAINING, message))
             if warning := node_in_pool(pool_plan.now, await self._manager.daemon.members()):
                 await self._record(item, Event("ContainsNode", warning))
+            if warning := ignored_settings(self._pools.tables.get(name, {})):
+                await self._record(item, Event("SettingsIgnored", warning))
         state.applied[name], state.drains[name] = wanted, pool_plan.drain
         await state.write()
 

@@ -27,7 +27,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from weaveipam.client.errors import RefusedError
-from weaveipam.config.pool_warnings import node_in_pool
+from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.manager import Manager
@@ -244,6 +244,8 @@ class PoolSync:
         if warning := node_in_pool(self.table(pool), await self._daemon.members()):
             message = f"{warning}. Or set spec.manual to true"
             await self._recorder.record(POOLS, item, Event("ContainsNode", message))
+        if warning := ignored_settings(self.table(pool)):
+            await self._recorder.record(POOLS, item, Event("SettingsIgnored", warning))
         return item
 
     async def _explain_rejection(self, pool: str, wanted: Table, refusal: Event) -> Event:

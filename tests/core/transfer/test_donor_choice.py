@@ -14,10 +14,12 @@ from support.members import Members
 from weaveipam.core.protocol.messages.membership import FreeHint
 from weaveipam.core.protocol.messages.transfer import Need
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
+from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.donor_choice import DonorChoice
+from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 ME, RICH, POOR, NONE = (Peer(name, 1) for name in ("me", "rich", "poor", "none"))
@@ -37,7 +39,8 @@ def choice() -> DonorChoice:
     settings = AllocationSettings()
     local = LocalState(ME, settings)
     local.join_cluster(BIRTH)
-    return DonorChoice(Members(NONE, POOR, RICH, hints=HINTS), Random(1), local)
+    members = Members(NONE, POOR, RICH, hints=HINTS)
+    return DonorChoice(members, Random(1), local, Headroom(members, local, HomeRanges(local)))
 
 
 def names(choice: DonorChoice, query: SpaceQuery, need: Need) -> list[str]:
@@ -84,7 +87,8 @@ def test_owners_of_the_pool_come_first() -> None:
     local = LocalState(ME, AllocationSettings())
     local.join_cluster(replace(BIRTH, pools=(*BIRTH.pools, green)))
     (owner,) = {run.owner for run in local.rings[V4].within(Range(64, 66))} - {ME}
-    choice = DonorChoice(Members(POOR, RICH), Random(1), local)
+    members = Members(POOR, RICH)
+    choice = DonorChoice(members, Random(1), local, Headroom(members, local, HomeRanges(local)))
     search = Search(SpaceQuery(PoolSlice("green", V4), (), 1), Need.FREE)
 
     assert {tuple(choice.donors(search)) for _ in range(20)} == {(owner, *({POOR, RICH} - {owner}))}

@@ -21,10 +21,12 @@ from weaveipam.core.protocol.messages.transfer import (
     SpaceRequest,
 )
 from weaveipam.core.protocol.values import ClusterGenesis, Order, Pool, PoolRange, RingId
+from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.donor_choice import DonorChoice
+from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.sequential_search import DIRECT_MAX, SequentialSearches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
@@ -45,8 +47,9 @@ class World:
         self.local = LocalState(me, SETTINGS)
         self.local.join_cluster(ClusterGenesis(bytes(16), (*peers, me), (replace(POOL, order=order),)))
         self.requests = PeerRequests(self.members, Random(1), self.local)
+        headroom = Headroom(self.members, self.local, HomeRanges(self.local))
         self.searches = SequentialSearches(
-            self, self.requests, DonorChoice(self.members, Random(1), self.local), self.local
+            self, self.requests, DonorChoice(self.members, Random(1), self.local, headroom), self.local
         )
 
     def handle_response(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:

@@ -40,6 +40,11 @@ class Members:
         """All present members, sorted by name."""
         return [member for _, member in sorted(self.present.items())]
 
+    @property
+    def alive_count(self) -> int:
+        """The number of present members."""
+        return len(self.present)
+
     def get(self, name: str) -> Member | None:
         """The member with this name, or None."""
         return self.present.get(name)

@@ -112,11 +112,12 @@ class AddressManager:
         self._peer_requests = PeerRequests(membership, rng, self.local)
         self._claims = NodeBlockClaims(membership, rng, self.local, self.leaver, self._peer_requests)
         self._known_blocks = self._claims.state
-        self._refiller = Refiller(membership, rng, self.local, self.donor.home_ranges, self.leaver)
+        headroom = self.donor.headroom
+        self._refiller = Refiller(membership, rng, self.local, self.donor.home_ranges, headroom, self.leaver)
         self._searches = Searches(
             rng,
             self._peer_requests,
-            DonorChoice(membership, rng, self.local),
+            DonorChoice(membership, rng, self.local, headroom),
             self.local,
             self._refiller,
             self.waiting,

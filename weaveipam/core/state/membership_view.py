@@ -37,6 +37,10 @@ class MembershipView(Protocol):
     def alive(self) -> Sequence[MemberView]:
         """Returns the members that appear to be running, sorted by name."""
 
+    @property
+    def alive_count(self) -> int:
+        """The number of members in `alive`, in constant time."""
+
     def get(self, name: str) -> MemberView | None:
         """Returns the member with the latest known identity for a name, or None if the name is unknown."""
 

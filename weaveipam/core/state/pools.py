@@ -90,8 +90,10 @@ class PoolSpace:
         """
         Whether this daemon has transferred addresses away, and has allocated none since.
 
-        While this is set, the daemon starts no refill unless it has no free address left.
+        While this is set, the daemon starts no refill unless it lacks headroom or has no free address left.
         """
+        self.has_served = False
+        """Whether this daemon has allocated from the slice since it started."""
         self.collecting: Range | None = None
         """
         The block whose pieces this daemon is collecting, if any.

@@ -48,6 +48,8 @@ class AllocationSettings:
     The refills are spread over this time multiplied by the square of the member count, because each member
     makes one request, and each grant is gossiped to all members.
     """
+    headroom_turn_s: float = 0.2
+    """The time for each member and pool over which requests for headroom are spread, up to `turns_s`."""
     round_pause_s: float = 0.1
     """How long a search pauses before its next round, if ownership changed during the previous round."""
     repeat_s: float = 0.3

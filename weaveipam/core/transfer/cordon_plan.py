@@ -20,7 +20,7 @@ from ring.space import largest_block
 from weaveipam.core.protocol.values import NAMES, Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import can_transfer_allocation
-from weaveipam.core.transfer.grant_selection import SHARE_MIN
+from weaveipam.core.transfer.headroom import HEADROOM
 from weaveipam.core.transfer.islands import own_blocks
 from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
 
@@ -98,7 +98,7 @@ def _choose_reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) ->
     for pool_slice, pool_space in local.pools.spaces.items():
         if pool_slice.ring != ring or pool_slice.reserved or local.pools[pool_slice.pool].per_node:
             continue
-        missing_count = min(SHARE_MIN, pool_space.size // (2 * len(local.rings.owners)))
+        missing_count = min(HEADROOM, pool_space.size // (2 * len(local.rings.owners)))
         # Round up to whole blocks.
         missing_count += -missing_count % (pool_space.block or 1)
         remaining = [

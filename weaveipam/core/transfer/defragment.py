@@ -8,7 +8,8 @@ therefore proportional to the changes. The queues are only in memory, so a start
 The process terminates, because each grant removes at least one boundary between owners, unless the receiver
 transfers its adjacent range at the same moment. That is rare, because the timing is random. In an idle
 cluster, new boundaries appear only when a daemon prefetches addresses, and a daemon that has granted islands
-does not prefetch until it has used some of its remaining addresses.
+does not prefetch until it has used some of its remaining addresses. It does not grant the islands that it
+needs for its headroom, because it would fetch them again.
 """
 
 from __future__ import annotations
@@ -211,6 +212,8 @@ class Defragmenter:
         for pool_slice, piece in self._local.pools.areas_in(ring, island):
             pool_space = self._local.pools.spaces[pool_slice]
             if pool_space.collecting is not None and pool_space.collecting.meet(piece):
+                return True
+            if self._donor.headroom.is_lacking(pool_slice, without=granted[pool_slice] + piece.size):
                 return True
             is_active = now < self._allocated_at.get(pool_slice, -math.inf) + self._pause_s
             remaining = pool_space.space.free_count - granted[pool_slice] - piece.size

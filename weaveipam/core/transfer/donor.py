@@ -28,6 +28,7 @@ from weaveipam.core.protocol.effects import Durability, Level, Persist, Publish,
 from weaveipam.core.protocol.messages import Header
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.messages.transfer import (
+    HEADROOM_REQUEST_SIZE,
     Need,
     PieceAvailability,
     PieceRequest,
@@ -48,7 +49,8 @@ from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import combine
 from weaveipam.core.transfer.grant_contents import TransferredContents, adopt_allocation, take_contents
-from weaveipam.core.transfer.grant_selection import take_donation, take_home_range
+from weaveipam.core.transfer.grant_selection import count_spare, select_block, take_donation, take_home_range
+from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.leave_plan import RangeBundle
 from weaveipam.core.transfer.peer_requests import PeerMessage
 
@@ -67,6 +69,7 @@ class Donor:
         self._local = local
         self.grants = local.grants
         self.home_ranges = HomeRanges(local)
+        self.headroom = Headroom(membership, local, self.home_ranges)
 
     def transfer(
         self, bundle: RangeBundle, now: float, request: int = UNSOLICITED, event: str = "space-bequeathed"
@@ -149,8 +152,7 @@ class Donor:
         cooling_before = pool_space.space.cooling_ranges() if request.need is Need.COOLING else ()
         addresses = self._select_addresses(pool_slice, request, header.sender)
         if addresses is None:
-            reason = RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
-            return refuse(header, request, reason)
+            return refuse(header, request, self._explain_refusal(pool_slice, request))
         cooling = [
             CoolingRange(request.ring, overlap)
             for cooling_range in sorted(cooling_before)
@@ -235,9 +237,15 @@ class Donor:
             return take_home_range(
                 pool_space, request.within, home, self._local.rings[request.ring], self._local.me, requester
             )
-        return take_donation(
-            pool_space, request, home, self._local.settings.watermark(pool_space.owned, pool_space.size)
-        )
+        watermark = self._local.settings.watermark(pool_space.owned, pool_space.size)
+        if request.need is Need.REFILL and self.headroom.is_for_other_nodes(pool_slice):
+            return select_block(pool_space, home, pool_space.owned)
+        is_for_headroom = request.need is Need.REFILL and request.size == HEADROOM_REQUEST_SIZE
+        if is_for_headroom and self.headroom.applies_to(pool_slice):
+            theirs = [run.range for run in self.headroom.runs_in(pool_slice) if run.owner == requester]
+            spare = count_spare(pool_space, sum(addresses.size for addresses in theirs), watermark)
+            return select_block(pool_space, home, spare, theirs)
+        return take_donation(pool_space, request, home, watermark)
 
     def survey(self, header: Header, survey: PieceSurvey) -> list[Step]:
         """Tells a peer that is assembling a block which of the listed pieces are completely free here."""
@@ -328,6 +336,12 @@ class Donor:
         assert change.persist is not None, "a grant raises epochs, so it always changes the ring"
         contents = TransferredContents((change,), (), tuple(cooling), change.persist)
         return self._send(contents, receiver, request, event, now)
+
+    def _explain_refusal(self, pool_slice: PoolSlice, request: SpaceRequest) -> RefusalReason:
+        """Returns the reason why this daemon has no addresses for a request."""
+        if request.need is Need.REFILL and self.headroom.is_for_other_nodes(pool_slice):
+            return RefusalReason.NOT_READY  # with `NONE_FREE`, it would count as one of the pool's members
+        return RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
 
     def _all_in_use(self, request: SpaceRequest) -> bool:
         """Returns whether a request specifies only single addresses that are owned here and in use."""

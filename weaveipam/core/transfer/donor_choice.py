@@ -4,11 +4,15 @@ Chooses which members a daemon asks for addresses, and in which order.
 The ring shows who owns matching addresses, and the membership view shows who is reachable. Members also
 gossip *hints*, which are rough counts of their free addresses. The order is random, so that daemons do not
 all ask the same member, but it is weighted towards members that report many free addresses.
+
+A daemon that lacks headroom first asks the members that own the most. It needs no hints for that, which take
+minutes to arrive in a large cluster.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
+from heapq import nlargest
 from random import Random
 
 from ring.address import Range
@@ -16,14 +20,21 @@ from ring.ring import Peer, Ring
 from weaveipam.core.protocol.messages.transfer import Need
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.membership_view import MembershipView, reachable
+from weaveipam.core.state.membership_view import MembershipView, is_present, reachable
+from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
+
+RICH_DONORS_MAX = 8
+"""The most members that one round asks because they own much of the pool."""
 
 
 class DonorChoice:
     """Chooses the members that this daemon asks for addresses."""
 
-    def __init__(self, membership: MembershipView, rng: Random, local: LocalState) -> None:
+    def __init__(
+        self, membership: MembershipView, rng: Random, local: LocalState, headroom: Headroom
+    ) -> None:
+        self.headroom = headroom
         self._membership = membership
         self._rng = rng
         self._local = local
@@ -38,6 +49,27 @@ class DonorChoice:
         addresses than they need themselves. A search for a whole block asks only members that report enough
         free addresses for one.
         """
+        query = search.query
+        if search.is_for_headroom:
+            return self._rich_donors(query)
+        lacks_headroom = query.matches_any_address and self.headroom.is_lacking(query.pool_slice)
+        rich = self._rich_donors(query) if lacks_headroom else []
+        return [*dict.fromkeys((*rich, *self._donors_by_hints(search)))]
+
+    def _rich_donors(self, query: SpaceQuery) -> list[Peer]:
+        """Returns a few members that may spare headroom. One that has declined needs a promising hint."""
+        size = self._local.pools.spaces[query.pool_slice].size
+        declined, watermark = self.headroom.declined(query.pool_slice), self._local.settings.watermark
+        ranked = [
+            (peer not in declined, owned * self._rng.random(), peer)
+            for peer, owned in self.headroom.candidates(query.pool_slice).items()
+            if is_present(peer, self._membership)
+            # A donor needs twice its watermark, and has less than twice the estimate.
+            if peer not in declined or self._estimate_free(peer, query) > watermark(owned, size)
+        ]
+        return [peer for *_, peer in nlargest(RICH_DONORS_MAX, ranked)]
+
+    def _donors_by_hints(self, search: Search) -> list[Peer]:
         query = search.query
         owners = self._owners(query)
         free = {
@@ -62,7 +94,9 @@ class DonorChoice:
     def size(self, search: Search) -> int:
         """Returns how many addresses to request. With `block_size`, a whole block is tried first."""
         size, block = search.query.size, self._local.pools.spaces[search.query.pool_slice].block
-        return size if search.accepts_partial or search.query.within else max(size, block)
+        if search.accepts_partial or search.query.within or search.is_for_headroom:
+            return size
+        return max(size, block)
 
     def donors_below(self, query: SpaceQuery, bound: float) -> list[Peer]:
         """Returns the reachable owners of matching addresses below `bound`, ordered by lowest address."""

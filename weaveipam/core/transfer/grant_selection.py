@@ -19,13 +19,13 @@ from functools import partial
 
 from ring.address import Range, meeting, subtract
 from ring.ring import Peer, Ring
+from ring.space import largest_block
 from weaveipam.core.protocol.messages.transfer import Need, SpaceRequest
 from weaveipam.core.state.pools import PoolSpace
+from weaveipam.core.transfer.headroom import EVEN_SHARE_MIN, HEADROOM
 
 SHARES = 32
 """The number of shares into which a pool is divided. A grant contains at most one share."""
-SHARE_MIN = 128
-"""The minimum size of a share: enough for the 110 pods of a node that a network partition has isolated."""
 
 
 def take_donation(
@@ -43,9 +43,7 @@ def take_donation(
         watermark: The number of free addresses below which this daemon itself requests a refill.
     """
     space = pool_space.space
-    # Rounded up to a power of two, so that a few excluded addresses do not halve the share.
-    share = max(SHARE_MIN, 1 << (pool_space.size // SHARES - 1).bit_length())
-    donate = partial(space.donate, most=share)
+    donate = partial(space.donate, most=_grant_size_max(pool_space))
     # A refill is granted only if this daemon has this many free addresses, well above its own watermark.
     refill_threshold = watermark + max(watermark, request.size)
     if home and not request.within and not pool_space.sequential:
@@ -69,6 +67,46 @@ def take_donation(
             if (granted := donate(request.size, (addresses,))) is not None:
                 return granted
     return donate(request.size, request.within, cooling=request.need is Need.COOLING)
+
+
+def _grant_size_max(pool_space: PoolSpace) -> int:
+    # Rounded up to a power of two, so that a few excluded addresses do not halve the share.
+    return max(HEADROOM, pool_space.block, 1 << (pool_space.size // SHARES - 1).bit_length())
+
+
+def count_spare(pool_space: PoolSpace, requester_owned: int, watermark: int) -> int:
+    """
+    Returns how many addresses this daemon can spare for the headroom of a peer that owns `requester_owned`.
+
+    Every such grant makes the two daemons more equal, so the grants come to an end.
+    """
+    free = pool_space.space.free_count
+    if pool_space.owned <= max(EVEN_SHARE_MIN, 2 * requester_owned) or free < 2 * watermark:
+        return 0
+    return min(pool_space.owned // 2, free - watermark)
+
+
+def select_block(
+    pool_space: PoolSpace, home: Sequence[Range], most: int, beside: Sequence[Range] = ()
+) -> Range | None:
+    """
+    Returns the largest free CIDR block of at `most` so many addresses outside the `home` ranges, or None.
+
+    To save routes, it prefers a block that forms a larger one with the requester's ranges, which are in
+    `beside`. With `block_size`, it never splits a block.
+    """
+    free = subtract(pool_space.space.free_ranges(), home)
+    block = max(map(largest_block, free), key=lambda block: (block.size, block.start), default=None)
+    if block is None or not most:
+        return None
+    size = min(block.size, _grant_size_max(pool_space), 1 << most.bit_length() - 1)
+    if size < pool_space.block:
+        return None
+    for addresses in beside:
+        start = (addresses.start // size ^ 1) * size
+        if meeting(free, sibling := Range(start, start + size)) == (sibling,):
+            return sibling
+    return Range(block.stop - size, block.stop)
 
 
 def take_home_range(

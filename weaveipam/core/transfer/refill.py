@@ -3,15 +3,16 @@ Decides which addresses a daemon prefetches from other daemons, so that clients 
 
 Such a background request is called a *refill*. Refills are planned separately for each *pool slice*
 (`PoolSlice`), which is the part of a pool in one address family. Reserved addresses form a slice of their
-own. There are two reasons for a refill:
+own. There are three reasons for a refill:
 
 - The daemon is running low on free addresses in the slice. If it has just donated addresses to another
   daemon, it waits until it has used some of its remaining addresses.
+- The daemon is not running low, but could not fill its node during a network partition (see `headroom`).
 - The slice has *home ranges*: addresses that only this node is likely to use, such as a pool whose node
   selector matches no other node (see `state/home_ranges.py`). The daemon tries to own all of them.
 
 Every transfer is gossiped to all members. So when a new pool appears, the daemons stagger their first refills
-instead of all sending them at the same moment.
+instead of all sending them at the same moment. They also stagger their requests for headroom.
 """
 
 from __future__ import annotations
@@ -22,8 +23,9 @@ from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.pools import PoolSlice
+from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.leave import Leaver
-from weaveipam.core.transfer.space_query import SpaceQuery
+from weaveipam.core.transfer.space_query import SpaceQuery, headroom_query
 
 REFILL_DOUBLINGS_MAX = 4
 """The maximum number of times that the backoff doubles while no daemon has addresses to spare."""
@@ -54,13 +56,17 @@ class Refiller:
         rng: Random,
         local: LocalState,
         home_ranges: HomeRanges,
+        headroom: Headroom,
         leaver: Leaver,
     ) -> None:
         self._membership = membership
         self._rng = rng
         self._local = local
         self._home_ranges = home_ranges
+        self._headroom = headroom
         self._leaver = leaver
+        self._headroom_turns: dict[PoolSlice, float] = {}
+        """For each slice that lacks headroom, the time from which this daemon gathers it."""
         self._wanted_ranges = False
         """The value of `Leaver.wants_ranges` at the last call of `take_slices`."""
         self._stagger_ends_at: float | None = None
@@ -78,16 +84,23 @@ class Refiller:
         changed, when this daemon owns nothing in the slice yet. That refill starts at a random time within a
         window whose length grows with the cluster. If several slices need a first refill, each gets its own
         window, and the windows follow one another. Requests for home ranges are never delayed.
+
+        Gathering headroom also starts at a random time, but then continues without further delays.
         """
+        members, turns = 1 + self._membership.alive_count, self._headroom_turns
+        window_s = self._local.settings.turns_s(members)
+        if query == headroom_query(query.pool_slice):
+            window_s = min(window_s, self._local.settings.headroom_turn_s * members * (1 + len(turns)))
+            return turns.setdefault(query.pool_slice, now + window_s * self._rng.random())
         if self._stagger_ends_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
-        window_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
         self._stagger_ends_at = max(self._stagger_ends_at, now) + window_s
         return self._stagger_ends_at - window_s * self._rng.random()
 
-    def take_slices(self) -> list[PoolSlice]:
+    def take_slices(self, now: float) -> list[PoolSlice]:
         """Removes and returns the slices that are queued for a refill check. Some may no longer exist."""
         pools = self._local.pools
+        self._headroom.follow_members(now)
         if self._wanted_ranges != self._leaver.wants_ranges:
             self._wanted_ranges = self._leaver.wants_ranges
             pools.review_all()
@@ -95,11 +108,18 @@ class Refiller:
         return slices
 
     def queries(self, pool_slice: PoolSlice) -> list[SpaceQuery]:
-        """Returns a slice's refill queries: one if it is running low, and one if it has home ranges."""
+        """Returns a slice's refill queries: one if it needs any addresses, and one for its home ranges."""
         # Reserved addresses are requested individually.
         if pool_slice.reserved or not self._leaver.wants_ranges or pool_slice not in self._local.pools.spaces:
+            self._headroom_turns.pop(pool_slice, None)
             return []
-        queries = [SpaceQuery(pool_slice, (), 1)] if self._is_low(pool_slice) else []
+        queries = []
+        if self._is_low(pool_slice):
+            queries.append(SpaceQuery(pool_slice, (), 1))
+        elif self._headroom.is_lacking(pool_slice):
+            queries.append(headroom_query(pool_slice))
+        else:
+            self._headroom_turns.pop(pool_slice, None)
         home = self._home_ranges.of(pool_slice)
         return [*queries, SpaceQuery(pool_slice, home, 1)] if home else queries
 
@@ -110,5 +130,6 @@ class Refiller:
             return False
         if pool_space.space.free_count >= refill_below(self._local, pool_slice):
             return False
-        # Leave a pool that is dedicated to another node alone, because that node tries to own all of it.
-        return not self._home_ranges.is_for_other_node(pool_slice.pool)
+        # Leave the pools of other nodes alone, because those nodes would take the addresses back.
+        is_dedicated = self._home_ranges.is_for_other_node(pool_slice.pool)
+        return not is_dedicated and not self._headroom.is_for_other_nodes(pool_slice)

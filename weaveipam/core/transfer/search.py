@@ -134,14 +134,15 @@ class Searches:
 
     def note_allocation(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """Starts a refill if a pool slice is running low. Call it after each allocation."""
-        self._local.pools.spaces[pool_slice].has_donated = False
+        pool_space = self._local.pools.spaces[pool_slice]
+        pool_space.has_donated, pool_space.has_served = False, True
         return self._refill(self._refiller.queries(pool_slice), now)
 
     def refill_all(self, now: float) -> list[Step]:
         """Starts the refills that are due, and cancels those that are no longer needed."""
         self._searches.update((search.query, search) for search in self._paused.take_due(now))
         running = [query for query, search in self._searches.items() if search.need is Need.REFILL]
-        slices = sorted({*self._refiller.take_slices(), *(query.pool_slice for query in running)})
+        slices = sorted({*self._refiller.take_slices(now), *(query.pool_slice for query in running)})
         needed = dict.fromkeys(query for pool_slice in slices for query in self._refiller.queries(pool_slice))
         for query in (*running, *(query for pool_slice in slices for query in self._paused.of(pool_slice))):
             if query not in needed:
@@ -196,6 +197,8 @@ class Searches:
             search.record_refusal(request.peer, reason, self._local.settings.donor_tries)
             if reason is RefusalReason.TAKEN:
                 search.in_use_at = (request.peer, request.message.request)
+            if reason is RefusalReason.NONE_FREE and search.need is Need.REFILL and not query.within:
+                self._donors.headroom.note_refusal(query.pool_slice, request.peer, now)
             return self._continue(search, now)
         if search.need is not Need.REFILL:
             # Keep the search until its clients have been retried, so that they may use cooling addresses if
@@ -318,9 +321,7 @@ class Searches:
             self._to_retry[query] = None
             search = Search(query, Need.REFILL, client_search_failed=True)
         if query in self._refiller.queries(query.pool_slice):
-            doublings = min(
-                search.attempts, REFILL_DOUBLINGS_MAX if query.matches_any_address else HOME_DOUBLINGS_MAX
-            )
+            doublings = min(search.attempts, HOME_DOUBLINGS_MAX if query.within else REFILL_DOUBLINGS_MAX)
             search.attempts += 1
             retry = Retry(self._local.settings.refill_pause_s, doublings=doublings)
             retry.again(now, stretch=0.5 + self._rng.random() / 2)

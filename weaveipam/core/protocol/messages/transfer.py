@@ -27,6 +27,12 @@ from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, Rin
 
 PIECES_MAX = 24
 """The most ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
+HEADROOM_REQUEST_SIZE = 2
+"""
+The `size` of a refill whose sender is not low on addresses, but owns too few to outlast a partition.
+
+COMPAT(0.8.0, running): that release serves it as an ordinary refill, whereas it could not read a new `Need`.
+"""
 
 
 class Need(IntEnum):

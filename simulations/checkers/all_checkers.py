@@ -13,6 +13,7 @@ from simulations.checkers.coverage import Coverage
 from simulations.checkers.durability import Durability
 from simulations.checkers.fenced import Fenced
 from simulations.checkers.guarantees import Guarantees
+from simulations.checkers.headroom import Headroom
 from simulations.checkers.idempotence import Idempotence
 from simulations.checkers.keys import Keys
 from simulations.checkers.liveness import Liveness
@@ -50,6 +51,7 @@ def all_checkers(cooldown_s: float) -> list[Checker]:
         Coverage(),
         Local(),
         Work(),
+        Headroom(),
         Durability(),
         Convergence(),
         SameConfiguration(),

@@ -116,7 +116,8 @@ def render_last_events(lines: Sequence[str]) -> Markup | None:
 
 def render_story(outcome: Outcome) -> Markup:
     """Renders the sentences that say what the run meant for the pods, and on which cluster."""
-    text = " ".join(filter(None, (story.describe_clients(outcome), story.describe_healing(outcome.phases))))
+    sentences = story.describe_clients(outcome), story.describe_headroom([outcome])
+    text = " ".join(filter(None, (*sentences, story.describe_healing(outcome.phases))))
     cluster = f"{noun(outcome.nodes, 'node')}; {outcome.cluster}."
     return many(
         [

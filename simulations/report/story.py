@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 
 from simulations.report.formatting import count, duration, node_names, noun
 from simulations.simulator.outcome import Outcome, Phase, Side
@@ -75,6 +76,21 @@ def describe_clients_of_all(outcomes: Sequence[Outcome]) -> str:
     longest = duration(max(side.longest_wait_seconds for sides in runs for side in sides))
     where = f"{count(affected)} of {noun(len(runs), 'run')}"
     return f"Pods had to wait, or got no address, in {where}. The longest wait was {longest}."
+
+
+def describe_headroom(outcomes: Iterable[Outcome]) -> str:
+    """Says how few free addresses a node had when a partition began. The result is empty if none did."""
+    counts = [
+        side.fewest_free
+        for outcome in outcomes
+        for before, phase in pairwise(outcome.phases)
+        if not any(side.nodes for side in before.sides)
+        for side in phase.sides
+        if side.fewest_free is not None
+    ]
+    if not counts:
+        return ""
+    return f"When the partition began, the node with the fewest free addresses had {count(min(counts))}."
 
 
 def describe_healing(phases: Iterable[Phase]) -> str:

@@ -376,6 +376,8 @@ class View:
     """The sticky names for which the daemon has addresses, as pairs of network and name."""
     durable: frozenset[tuple[tuple[tuple[RingId, Range], ...], str]] = frozenset()
     """The addresses and key of each durable allocation that has no TTL, excluding sticky names."""
+    node_labels: tuple[tuple[str, str], ...] = ()
+    """The labels of the daemon's node, sorted."""
 
 
 @dataclass(frozen=True, slots=True)

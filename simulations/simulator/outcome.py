@@ -142,6 +142,8 @@ class Side:
     """The longest time from a client's first request to its last response, which may be in a later phase."""
     ran_out_at: float | None
     """When the first request was sent that failed for lack of addresses, in seconds since the start."""
+    fewest_free: int | None = None
+    """The fewest free addresses of a machine on this side before the phase. None without a partition."""
 
 
 Part: TypeAlias = Literal["formation", "scenario", "final-check"]

@@ -32,6 +32,7 @@ class _Tally:
     """The mutable form of a `Side`."""
 
     nodes: tuple[str, ...] = ()
+    fewest_free: int | None = None
     served: int = 0
     refused: Counter[str] = field(default_factory=Counter)
     delayed: set[str] = field(default_factory=set)
@@ -88,6 +89,8 @@ class PhaseLog:
         self._waiting: dict[str, tuple[float, _Tally]] = {}
         """When and where each key that has no address yet was first requested."""
         self._runs_max = 0
+        self._free: dict[str, int] = {}
+        """The free addresses of each daemon, when it was last observed."""
 
     # The course of the run
 
@@ -152,7 +155,10 @@ class PhaseLog:
             last.events.insert(0, self._describe_cuts(sides))
             last.heals = False
         last.events += events
-        last.sides = [_Tally(nodes) for nodes in sides]
+        last.sides = [_Tally(nodes, self._fewest_free(nodes)) for nodes in sides]
+
+    def _fewest_free(self, nodes: Iterable[str]) -> int | None:
+        return min((self._free[name] for name in nodes if name in self._free), default=None)
 
     def _sides(self) -> list[tuple[str, ...]]:
         """Groups the machines that the cuts treat alike. Without cuts, one empty group stands for all."""
@@ -187,6 +193,8 @@ class PhaseLog:
     def on_fact(self, fact: Fact) -> None:
         """Counts an allocation request in the phase in which it was sent."""
         phase = self._phases[-1]
+        if isinstance(fact, Observed):
+            self._free |= {name: sum(view.free.values()) for name, view in fact.views.items() if view.serving}
         match fact:
             case KeyRequested(is_allocation=True):
                 side = self._side_of(fact.machine, phase)
@@ -257,6 +265,7 @@ class PhaseLog:
             unserved=len(side.delayed.intersection(self._waiting)),
             longest_wait_seconds=round(side.longest_wait_s, 6),
             ran_out_at=side.ran_out_at,
+            fewest_free=side.fewest_free,
         )
 
     def figures(self) -> Figures | None:

@@ -82,6 +82,8 @@ INSPECTION_CHANCE = 0.1
 """The probability that a run has network checks. It has history queries with the same probability."""
 CLUSTER_KEYS_CHANCE = 2 / 3
 """The probability that a run with sticky names also has cluster-wide keys and shared addresses."""
+ROOMY_POOL_CHANCE = 0.15
+"""The probability that a run's first pool is large enough for most clusters to gather headroom in it."""
 BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
 """The pool settings for address blocks, each with the probability that a run's first pool has it."""
 BLOCKS_POOL_MIN = 64
@@ -223,7 +225,7 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     nodes = rng.choice((3, 3, 4, 5, 6, 7, 9))
     preset = rng.choice(("test", "test", "test", "test", "lan"))
     seconds = rng.uniform(30.0, 60.0)
-    pools, size = _random_pools(rng)
+    pools, size = _random_pools(rng, is_roomy=Random(f"{seed}/roomy").random() < ROOMY_POOL_CHANCE)
     pools = (_with_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
     behaviour = _with_ttls(seed, _random_behaviour(rng, size))
     node_labels: tuple[policies.Labels, ...] = ()
@@ -449,9 +451,9 @@ def _cooldown_s(preset: str) -> float:
     return AllocationSettings.preset(preset).cooldown_s
 
 
-def _random_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
+def _random_pools(rng: Random, *, is_roomy: bool) -> tuple[tuple[Pool, ...], int]:
     """Returns one to three random pools, and the size of the first."""
-    length = rng.choice((24, 25, 26, 27, 28))
+    length = rng.choice((22, 23, 23, 23, 23) if is_roomy else (24, 25, 26, 27, 28))
     tables = [("blue", f"10.32.0.0/{length}")]
     size = 1 << (32 - length)
     if rng.random() < 1 / 4:

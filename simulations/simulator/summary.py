@@ -33,6 +33,7 @@ def summarize_run(outcome: Outcome) -> list[str]:
     lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
     lines += _row("cluster", outcome.cluster)
     lines += _row("pods", story.describe_clients(outcome))
+    lines += _row("headroom", story.describe_headroom([outcome]))
     lines += _phase_table(outcome.phases)
     lines += _row("healing", story.describe_healing(outcome.phases))
     for result, label in (("violated", "violated"), ("held", "checked"), ("not checked", "not checked")):
@@ -71,6 +72,7 @@ def summarize_runs(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     events = noun(sum(outcome.events for outcome in outcomes), "event")
     lines = [f"{verdict}, {virtual} in {duration(wall_s)}, {events}"]
     lines += _row("pods", story.describe_clients_of_all(outcomes))
+    lines += _row("headroom", story.describe_headroom(outcomes))
     lines += _row("healing", story.describe_healing(phase for each in outcomes for phase in each.phases))
     figures = [outcome.figures for outcome in outcomes]
     refused = _sums(each.failures_by_reason for each in figures)

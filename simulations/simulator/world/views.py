@@ -174,6 +174,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         pools=pools,
         cooling=frozenset(pool.pool.name for pool in status.pools if pool.cooling),
         profiles=profiles,
+        node_labels=machine.settings.allocation.node_labels,
         configuration=_configuration_of(machine, pools, ended),
         names=frozenset(
             (allocation.network, allocation.name) for allocation in allocations if allocation.name

@@ -59,6 +59,7 @@ from weaveipam.core.state.service_guard import ServiceGuard
 from weaveipam.core.transfer.defragment import _DelayQueue
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import take_contents
+from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.peer_requests import PeerRequests
 from weaveipam.core.transfer.search import Searches
 from weaveipam.core.transfer.sequential_search import SequentialSearches
@@ -673,6 +674,15 @@ DEFECTS = (
         caught_by="claim",
         seed=2,
         scenario="service-pledges",
+    ),
+    defect(
+        "poor-daemon-stays-poor",
+        "A daemon that joined late refills only when it runs low, so it cannot fill its node on its own.",
+        Mutation(Headroom.is_lacking, "self.applies_to(pool_slice)", "False"),
+        caught_by="headroom",
+        seed=1,
+        scenario="grown-cluster",
+        nodes=8,
     ),
 )
 

@@ -110,6 +110,28 @@ def test_the_phases_of_a_random_run_add_up() -> None:
     assert sum((Counter(side.refused) for side in sides), Counter[str]()) == outcome.failures_by_reason
 
 
+@pytest.mark.slow
+def test_the_summary_states_the_fewest_free_addresses() -> None:
+    """The figure is that of the partition's start, although the isolated node has run out by its end."""
+    options = ClusterOptions(
+        pool="10.32.0.0/26",
+        pods_per_node=10,
+        turnover=0.0,
+        sides=(1, 1),
+        growth=(1, 4),
+        partition_minutes=0.5,
+    )
+    outcome = run(Plan(seed=1, scenario="split-two", cluster=options))
+    first, second = outcome.phases[2].sides
+
+    assert second.refused
+    assert second.fewest_free == second.served
+    assert first.fewest_free == 61 - 20 - second.served
+    assert "the node with the fewest free addresses had 20." in " ".join(
+        " ".join(summarize_run(outcome)).split()
+    )
+
+
 def test_phases_are_named_after_the_faults() -> None:
     """Simultaneous faults begin one phase, and its sides are the machines that the cuts treat alike."""
     clock = [1.0]

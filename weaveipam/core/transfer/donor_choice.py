@@ -47,14 +47,15 @@ class DonorChoice:
 
         A refill (a background request that no client is waiting for) asks only members that report more free
         addresses than they need themselves. A search for a whole block asks only members that report enough
-        free addresses for one.
+        free addresses for one. A refill's `rich` members come first, and may come again for a smaller grant.
         """
         query = search.query
-        if search.is_for_headroom:
-            return self._rich_donors(query)
-        lacks_headroom = query.matches_any_address and self.headroom.is_lacking(query.pool_slice)
-        rich = self._rich_donors(query) if lacks_headroom else []
-        return [*dict.fromkeys((*rich, *self._donors_by_hints(search)))]
+        may_gather = query.matches_any_address or search.is_for_headroom
+        rich = self._rich_donors(query) if may_gather and self.headroom.is_lacking(query.pool_slice) else []
+        if search.need is not Need.REFILL:
+            return [*dict.fromkeys((*rich, *self._donors_by_hints(search)))]
+        search.rich = set(rich)
+        return rich if search.is_for_headroom else [*rich, *self._donors_by_hints(search)]
 
     def _rich_donors(self, query: SpaceQuery) -> list[Peer]:
         """Returns a few members that may spare headroom. One that has declined needs a promising hint."""

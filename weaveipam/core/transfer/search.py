@@ -18,14 +18,21 @@ from random import Random
 
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step
-from weaveipam.core.protocol.messages.transfer import Grant, Need, RefusalReason, SpaceRefusal, SpaceRequest
+from weaveipam.core.protocol.messages.transfer import (
+    HEADROOM_REQUEST_SIZE,
+    Grant,
+    Need,
+    RefusalReason,
+    SpaceRefusal,
+    SpaceRequest,
+)
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.block_assembly import Assembly, AssemblyOutcome
 from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.paused_refills import PausedRefills
-from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
+from weaveipam.core.transfer.peer_requests import PeerMessage, PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.refill import HOME_DOUBLINGS_MAX, REFILL_DOUBLINGS_MAX, Refiller
 from weaveipam.core.transfer.sequential_search import SequentialSearches
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
@@ -33,6 +40,10 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClient
 
 ATTEMPTS_MAX = 6
 """How many times a search tries to assemble a block."""
+
+
+def _asks_for_headroom(message: PeerMessage) -> bool:
+    return isinstance(message, SpaceRequest) and message.is_for_headroom
 
 
 class Searches:
@@ -197,7 +208,7 @@ class Searches:
             search.record_refusal(request.peer, reason, self._local.settings.donor_tries)
             if reason is RefusalReason.TAKEN:
                 search.in_use_at = (request.peer, request.message.request)
-            if reason is RefusalReason.NONE_FREE and search.need is Need.REFILL and not query.within:
+            if reason is RefusalReason.NONE_FREE and _asks_for_headroom(request.message):
                 self._donors.headroom.note_refusal(query.pool_slice, request.peer, now)
             return self._continue(search, now)
         if search.need is not Need.REFILL:
@@ -255,6 +266,9 @@ class Searches:
     def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
         """Asks an owner on behalf of the waiting clients. Returns no steps if the owner is unreachable."""
         query, size = search.query, self._donors.size(search)
+        if owner in search.rich:
+            search.rich.remove(owner)
+            size = HEADROOM_REQUEST_SIZE
         clients = self._waiting.of_query(query) if query.within else []
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)
         pool, ring = query.pool_slice.pool, query.pool_slice.ring

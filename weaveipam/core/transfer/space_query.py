@@ -71,6 +71,8 @@ class Search:
     """How urgently the addresses are needed. It also determines the phase of the search."""
     queue: list[Peer] = field(default_factory=list)
     """The owners that have yet to be asked in this round, in order."""
+    rich: set[Peer] = field(default_factory=set)
+    """The owners in `queue` that a refill asks for headroom, because one large grant saves routes."""
     tries: Counter[Peer] = field(default_factory=Counter)
     """How many times each owner has failed to respond in this round."""
     merge_count: int = -1

@@ -29,7 +29,7 @@ PIECES_MAX = 24
 """The most ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
 HEADROOM_REQUEST_SIZE = 2
 """
-The `size` of a refill whose sender is not low on addresses, but owns too few to outlast a partition.
+The `size` of a refill whose sender owns too few addresses to fill its node during a partition.
 
 COMPAT(0.8.0, running): that release serves it as an ordinary refill, whereas it could not read a new `Need`.
 """
@@ -77,6 +77,11 @@ class SpaceRequest:
     """If the request is for a cluster-wide key, whether to make the key's existing allocation durable."""
     name: str = ""
     """The sticky name of `key`. If the range is only reserved for that name at the owner, it is granted."""
+
+    @property
+    def is_for_headroom(self) -> bool:
+        """Whether only a member that owns much more than the sender should grant addresses."""
+        return self.need is Need.REFILL and self.size == HEADROOM_REQUEST_SIZE
 
     def is_consistent(self) -> bool:
         """Returns whether the block is valid for the family, and a `key` comes with at most one range."""

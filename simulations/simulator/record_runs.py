@@ -7,10 +7,13 @@ lost, and the checkers must excuse most losses. These runs proceed in rounds ins
 
 1. Transient faults occur, such as partitions and crashes.
 2. The cluster usually gets time to recover and to replicate its records.
-3. One disk is lost.
+3. One disk is lost, or a member leaves.
 4. An operator removes the lost daemon identity, sometimes during further transient faults.
+5. A host that was removed or has left returns, or stays away for the next round.
 
-Clients allocate, repeat and release their records throughout, and change their TTLs.
+Clients allocate, repeat and release their records throughout, and change their TTLs. Snapshots are taken
+throughout too. Most bugs need two losses that affect one record, so the next victim is often the previous
+one, or its heir.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from simulations.simulator.facts import RecordKind
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.recoveries import is_witnessed
 from simulations.simulator.record_clients import RecordClient
+from simulations.simulator.record_stage import TimedSnapshot
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.workloads.clients import ClientBehaviour
 from simulations.simulator.world.machine import Machine
@@ -31,13 +35,22 @@ TRANSIENT = frozenset(
     | {"drift", "crash", "stop", "mortality", "power-cut", "pause", "slow-machine", "disk-full", "slow-disk"}
 )
 """The faults that these runs can have. None of them loses a disk, and all of them can be repaired."""
-LOSSES = ("replaced", "damaged", "rolled-back", "restored", "removed")
+LOSSES = ("replaced", "damaged", "rolled-back", "restored", "restored", "removed", "removed", "left")
 """
 The ways in which a disk can be lost.
 
 `restored` and `rolled-back` both restore a snapshot, with and without running `weaveipam restored`. `removed`
-loses the whole host, which returns after its daemon has been removed.
+loses the whole host, which returns after its daemon has been removed. With `left`, the daemon hands over its
+records first.
 """
+LOSSES_MIN = 5
+"""The losses in a short run. Forming and checking a cluster takes about as long as one of them."""
+RELATED_CHANCE = 0.6
+"""The probability that the victim has records which the previous loss has affected."""
+AWAY_CHANCE = 0.5
+"""The probability that a host stays away for another round, if the others can survive a loss."""
+SNAPSHOT_S = 3.0
+"""The mean time between two snapshots of all disks."""
 KINDS: tuple[RecordKind, ...] = ("ordinary", "ordinary", "cluster", "sticky")
 """The kinds of record that new clients choose from. Ordinary keys are twice as likely."""
 CLIENTS_MAX = 32
@@ -52,6 +65,8 @@ OUTAGE_CHANCE, DOWNGRADE_CHANCE = 0.4, 0.15
 """The probabilities that one host is down, or runs the previous release, during a period of faults."""
 RECOVERY_CHANCE = 0.8
 """The probability that the cluster can recover from the faults before a disk is lost."""
+SYNC_WAIT_S = 30.0
+"""Seconds for which a restarted daemon waits for other members. No period of faults is as long."""
 WITNESSES_MAX = 2
 """
 The number of peers that must be able to detect a rollback, if the cluster has that many.
@@ -65,17 +80,21 @@ WITNESS_S = 10.0
 
 def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str], losses: list[str]) -> None:
     """Executes and checks a run with the given transient faults. Each disk loss is described in `losses`."""
-    stage.fault_state.wait_for_members()
+    stage.fault_state.wait_for_members(SYNC_WAIT_S)
     stage.form(nodes)
     stage.phases.begin_scenario(is_scripted=False)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
-    stage.clients.load(ClientBehaviour(adds_per_s=1.0, hold_s=3.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=0.5, hold_s=6.0))
     workload = _Workload(stage, Random(f"{seed}/record-clients"))
     rounds = _Rounds(stage, seed, fault_names)
     workload.start()
     is_healthy = stage.records.recover()
-    while is_healthy and not stage.checkers.violations and (not losses or stage.world.now < stage.seconds):
+    rounds.take_snapshots()
+    while is_healthy and not stage.checkers.violations:
+        if len(losses) >= LOSSES_MIN and stage.world.now >= stage.seconds:
+            break
         is_healthy = rounds.play(losses)
+    rounds.bring_back(sorted(stage.fault_state.gone), losses)
     workload.is_stopped = True
     if is_healthy:
         stage.judge()
@@ -106,7 +125,9 @@ class _Workload:
                 )
             elif not (client := rng.choice(clients)).is_busy:
                 self._send_request(client, machine)
-        world.timeline.after(rng.expovariate(self._rate), self.start)
+        # Requests to a cluster that only waits for its replication would take most of the run's CPU time.
+        rate = self._rate if self._stage.records.monitor.problem else min(REQUESTS_PER_S)
+        world.timeline.after(rng.expovariate(rate), self.start)
 
     def _send_request(self, client: RecordClient, preferred: Machine) -> None:
         """Releases, repeats or newly requests a client's record, depending on its state and on chance."""
@@ -152,13 +173,22 @@ class _Rounds:
         self._seed = seed
         self._faults = fault_names
         self._rng = Random(f"{seed}/record-rounds")
+        self._snapshots: dict[str, list[TimedSnapshot]] = {name: [] for name in stage.names}
+        self._previous_victim = ""
+
+    def take_snapshots(self) -> None:
+        """Takes a snapshot of each running host's disk now, and more at random intervals."""
+        for machine in self._stage.world.running():
+            self._snapshots[machine.name].append(
+                TimedSnapshot(self._stage.world.now, machine.disk.snapshot())
+            )
+        self._stage.world.timeline.after(self._rng.expovariate(1 / SNAPSHOT_S), self.take_snapshots)
 
     def play(self, losses: list[str]) -> bool:
         """Executes one round in a healthy cluster, and returns whether the cluster is healthy again."""
         rng, records = self._rng, self._records
-        victim, loss = rng.choice(self._stage.world.running()), rng.choice(LOSSES)
-        records.snapshot(victim.name)
-        self._inject_faults(rng.uniform(2.0, 10.0), may_downgrade=True)
+        victim, loss = self._choose_victim(), rng.choice(LOSSES)
+        self._inject_faults(rng.uniform(1.0, 6.0), may_downgrade=True)
         if rng.random() < RECOVERY_CHANCE and not records.recover():
             return False
         if loss == "rolled-back" and not self._stage.wait(
@@ -173,17 +203,33 @@ class _Rounds:
             self._inject_faults(rng.uniform(1.0, 4.0))
             records.remove_lost()
             self._inject_faults(rng.uniform(1.0, 4.0))
-        if loss == "removed" and not self._remove_and_reboot(victim.name, losses):
+        if loss == "removed" and not records.remove_host(victim.name):
             return False
+        may_stay_away = len(self._stage.names) - len(self._state.gone) > 1
+        gone = sorted(self._state.gone)
+        self.bring_back([name for name in gone if not may_stay_away or rng.random() >= AWAY_CHANCE], losses)
         if not records.recover():
             return False
         records.repeat_all()
         return True
 
+    def _choose_victim(self) -> Machine:
+        running, previous = self._stage.world.running(), self._previous_victim
+        clients = (each for each in self._records.clients.by_key.values() if each.node == previous)
+        related = [
+            machine
+            for client in clients
+            if client.kind == "ordinary"
+            for machine, _ in self._records.clients.find(client)
+        ]
+        victim = self._rng.choice(related if related and self._rng.random() < RELATED_CHANCE else running)
+        self._previous_victim = victim.name
+        return victim
+
     def _is_detectable(self, victim: Machine) -> bool:
         """Returns whether the other daemons would detect a rollback of the victim's disk."""
         world = self._stage.world
-        witnesses = min(WITNESSES_MAX, len(world.machines) - 1)
+        witnesses = min(WITNESSES_MAX, len(world.running()) - 1)
         return self._records.monitor.is_healthy and is_witnessed(world, victim, witnesses)
 
     def _lose(self, name: str, loss: str) -> None:
@@ -193,22 +239,24 @@ class _Rounds:
             self._records.damage_disk(name)
         elif loss == "removed":
             self._records.lose_host(name)
+        elif loss == "left":
+            self._records.leave(name)
         else:
-            self._records.restore(name, marked=loss == "restored")
+            snapshots = self._snapshots[name]
+            recent = snapshots[-self._rng.choice((5, 15, len(snapshots))) :]
+            self._records.restore(name, marked=loss == "restored", snapshot=self._rng.choice(recent))
 
-    def _remove_and_reboot(self, name: str, losses: list[str]) -> bool:
-        """Removes a lost host's daemon, and boots the host again. Returns whether the removal succeeded."""
-        if not self._records.remove_host(name):
-            return False
-        self._stage.run(self._rng.uniform(0.0, 6.0))
-        self._state.count("returned")
-        if self._rng.random() < 1 / 2:
-            losses[-1] += " and back with its disk"
-            self._records.bring_back(name)
-        else:
-            losses[-1] += " and back with an empty disk"
-            self._records.replace_disk(name)
-        return True
+    def bring_back(self, names: Sequence[str], losses: list[str]) -> None:
+        """Boots hosts that were removed or have left, each with its old disk or an empty one."""
+        for name in names:
+            self._stage.run(self._rng.uniform(0.0, 4.0))
+            self._state.count("returned")
+            if self._rng.random() < 1 / 2:
+                losses[-1] += f" and {name} back with its disk"
+                self._records.bring_back(name)
+            else:
+                losses[-1] += f" and {name} back with an empty disk"
+                self._records.replace_disk(name)
 
     def _inject_faults(self, seconds: float, *, may_downgrade: bool = False) -> None:
         """Injects the transient faults for a number of seconds, and then repairs them."""

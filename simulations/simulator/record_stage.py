@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
+from typing import NamedTuple
 
 from simulations.simulator.facts import RecordKind
 from simulations.simulator.faults import catalog
@@ -32,6 +33,13 @@ STEP_S = 0.05
 """Seconds between two checks for a response."""
 
 
+class TimedSnapshot(NamedTuple):
+    """The contents of a disk, and when it had them."""
+
+    at: float
+    disk: Snapshot
+
+
 class RecordStage:
     """
     Operations on durable records and disks. The `records` checker evaluates the responses.
@@ -50,7 +58,7 @@ class RecordStage:
         self._world = state.world
         self._rng = rng
         self._run = run
-        self._snapshots: dict[str, Snapshot] = {}
+        self._snapshots: dict[str, TimedSnapshot] = {}
         self.monitor.start()
 
     # Clients
@@ -95,13 +103,13 @@ class RecordStage:
     def snapshot(self, name: str) -> None:
         """Takes a snapshot of a host's disk."""
         self._state.observer.mark("disk", "a snapshot", [name])
-        self._snapshots[name] = self._world.machines[name].disk.snapshot()
+        self._snapshots[name] = TimedSnapshot(self._world.now, self._world.machines[name].disk.snapshot())
 
-    def restore(self, name: str, *, marked: bool) -> None:
-        """Boots a host from its snapshot. If `marked` is set, runs `weaveipam restored` first."""
-        machine = self._prepare(name, "is restored from a snapshot")
-        snapshot = HostSnapshot(self._snapshots[name], [])
-        self._state.roll_back(machine, snapshot, identity_rng=self._rng if marked else None)
+    def restore(self, name: str, *, marked: bool, snapshot: TimedSnapshot | None = None) -> None:
+        """Boots a host from a snapshot, by default its last. `marked` runs `weaveipam restored` first."""
+        at, disk = snapshot or self._snapshots[name]
+        machine = self._prepare(name, f"is restored from a snapshot of {at:.1f} s")
+        self._state.roll_back(machine, HostSnapshot(disk, []), identity_rng=self._rng if marked else None)
 
     def replace_disk(self, name: str) -> None:
         """Boots a host with an empty disk. This also brings back a host that was lost and removed."""
@@ -125,6 +133,22 @@ class RecordStage:
     def lose_host(self, name: str) -> None:
         """Powers off a host until `bring_back` or `replace_disk` is called."""
         self._state.lose([self._prepare(name, "is lost with its host")])
+
+    def leave(self, name: str) -> None:
+        """Makes a daemon leave, until `bring_back` or `replace_disk` is called. Clients follow their keys."""
+        state, machine = self._state, self._prepare(name, "leaves with its host")
+        state.tell_to_leave(machine)
+        state.retired.add(name)
+        self._wait(lambda: not machine.running, RECOVERY_S)
+        self._claim(f"[stuck] {name} leaves a repaired cluster", not machine.running)
+        state.tell_to_stay(machine)
+        state.retired.discard(name)
+        state.gone.add(name)
+        self._wait(lambda: all(host.idle for host in self._world.running()), RESPONSE_S, STEP_S / 10)
+        for client in self.clients.by_key.values():
+            if client.node == name:
+                client.node = next((holder.name for holder, _ in self.clients.find(client)), name)
+        self.repeat_all()
 
     def bring_back(self, name: str) -> None:
         """Boots a lost host with the disk that it has."""

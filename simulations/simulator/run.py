@@ -197,7 +197,7 @@ def _is_record_run(plan: Plan) -> bool:
 def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
     seed = str(plan.seed)
     rng = Random(f"{seed}/record-run")
-    nodes, seconds = rng.choice((2, 2, 3, 3, 4, 5)), rng.uniform(40.0, 90.0)
+    nodes, seconds = rng.choice((2, 3, 3, 3, 4, 5)), rng.uniform(40.0, 90.0)
     nodes = nodes if plan.nodes is None else plan.nodes
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     (pool,) = pools_of([("blue", f"10.32.0.0/{rng.choice((25, 26))}")])

@@ -179,11 +179,11 @@ class FaultState:
             if self.powered_off_until.pop(machine.name, None) is not None:
                 self.restart_daemon(machine)
 
-    def wait_for_members(self) -> None:
+    def wait_for_members(self, seconds: float = SYNC_WAIT_S) -> None:
         """Makes restarted daemons wait a long time for their peers, as the manual requires for snapshots."""
-        self.world.allocation = replace(self.world.allocation, sync_wait_s=SYNC_WAIT_S)
+        self.world.allocation = replace(self.world.allocation, sync_wait_s=seconds)
         for machine in self.world.machines.values():
-            allocation = replace(machine.settings.allocation, sync_wait_s=SYNC_WAIT_S)
+            allocation = replace(machine.settings.allocation, sync_wait_s=seconds)
             machine.settings = replace(machine.settings, allocation=allocation)
 
     def cut_power(self, machines: Sequence[Machine], *, permanently: bool = False) -> None:

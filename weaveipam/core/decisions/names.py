@@ -31,7 +31,7 @@ from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRan
 from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns, by_ring
 from weaveipam.core.state.extent import merge_spans, subtract_spans
 from weaveipam.core.state.name_store import Place
-from weaveipam.core.state.replicas import is_name_place, record_place
+from weaveipam.core.state.replicas import as_inherited, is_name_place, record_place
 
 _START = attrgetter("start")
 
@@ -118,7 +118,8 @@ def orphaned_allocations(
     Returns the sticky names and durable allocations that removed members had, or were transferring.
 
     If a release has not reached the electors, two records can contain the same address or the same key. The
-    later record then wins.
+    later record then wins. An allocation that the removed member had itself inherited is labelled with its
+    origin, because the decision carries only the allocation, and not its record.
     """
     candidates: list[_Orphan] = []
     for record in records:
@@ -131,7 +132,9 @@ def orphaned_allocations(
         # stale. An address that a remaining member owns is then the only sign of a release.
         if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
             origin = run.owner if record.origin == run.owner.name else None
-            candidates.append(_Orphan(record.kept, run.token == record.token, origin))
+            is_own = record.origin in {"", run.owner.name, run.author.name}
+            kept = record.kept if is_own else as_inherited(record.kept, record.origin)
+            candidates.append(_Orphan(kept, run.token == record.token, origin))
     candidates = _without_reallocated_keys(candidates)
     allocations = [orphan.allocation for orphan in candidates]
     if _may_overlap(allocations):
@@ -300,7 +303,7 @@ def _may_have_original(
         user: The member.
         used: The addresses that the member uses without owning them.
         taken: The statements about those addresses of the record that removed members own.
-        origin: The node at which the record's key is requested, or "" for a name.
+        origin: The node at which the record's key is requested, or "" if it can be any node.
     """
     if any(run.owner.name == user.name for _, run in taken):
         return True

@@ -118,8 +118,8 @@ class NameRecord:
     """
     For an allocation without a name, the node at which clients request its key.
 
-    It stays the same after another member has inherited the allocation. COMPAT(0.4.0, stored): it is empty
-    in that release's records.
+    It stays the same while other members inherit the allocation, until a client claims it. A cluster-wide key
+    has it only during that time. COMPAT(0.4.0, stored): it is empty in that release's records.
     """
 
     @property

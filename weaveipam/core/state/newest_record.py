@@ -22,6 +22,7 @@ from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import (
+    as_claimed,
     as_inherited,
     inherited_from,
     is_durable_record,
@@ -61,7 +62,7 @@ def apply_newest(
     if stored is not None and is_same(stored, replica):
         if not is_durable_record(replica) or _state_order(replica) <= _state_order(stored):
             return Newest.BOTH, []
-        later, origin = replica._replace(key=stored.key), inherited_from(stored)
+        later, origin = as_claimed(replica)._replace(key=stored.key), inherited_from(stored)
         update = AllocationManager(local).update(
             stored, as_inherited(later, origin) if origin else later, now
         )

@@ -59,8 +59,11 @@ def as_inherited(allocation: Allocation, removed: str) -> Allocation:
     """
     Labels an allocation with the name of the removed member from which an heir inherits it.
 
-    The label stays until a client claims the allocation by repeating its request at the heir.
+    The label stays until a client claims the allocation by repeating its request at the heir. So an
+    allocation that already has the label keeps it, because its client still belongs to that earlier member.
     """
+    if inherited_from(allocation):
+        return allocation
     return allocation._replace(labels=tuple(sorted((*allocation.labels, (KEPT_FROM_LABEL, removed)))))
 
 

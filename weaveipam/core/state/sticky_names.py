@@ -88,7 +88,7 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
     assert run is not None, "the address of the name has an owner"
     if allocation is None:
         return NameRecord(ring, address, run.token)
-    origin = "" if allocation.name else inherited_from(allocation) or local.me.name
+    origin = inherited_from(allocation) or ("" if allocation.name else local.me.name)
     return NameRecord(ring, address, run.token, replica_of(allocation), origin=origin)
 
 

@@ -33,7 +33,7 @@ from weaveipam.core.protocol.name_pools import describe_address_ranges
 from weaveipam.core.protocol.records import Departing, Leased, Lent, Record
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, RingId
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.replicas import renamed_key
+from weaveipam.core.state.replicas import inherited_from, renamed_key
 from weaveipam.core.state.rings import RingChange, combine
 from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
 
@@ -308,9 +308,9 @@ def adopt_allocation(
             f"{text} is in use twice: by key {allocation.key}, transferred from {donor}, and by a key here"
         )
         return None, [Report.error("address-in-use-twice", range=text, detail=detail)]
-    key = allocation.key
+    key, origin = allocation.key, inherited_from(allocation) or donor
     while local.allocations.get(allocation.network, key) is not None:
-        key = renamed_key(key, donor)
+        key = renamed_key(key, origin)
     adopted = allocation._replace(key=key)
     local.receive_allocation(adopted)
     if adopted == allocation:

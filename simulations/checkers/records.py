@@ -24,6 +24,10 @@ removed or leaves. A loss excuses a broken statement only if no protocol could h
 
 Nothing is known about an excused key until its next statement.
 
+A released allocation may also return if `check` reports it, unless a quorum could prove the release. It can
+if an ordinary key was replicated when a calm cluster's snapshot was taken, and no removal with `--survivors`
+has followed.
+
 Each violation starts with a tag, `[RULE/KIND/CAUSE]`. KIND is `ordinary`, `cluster` or `sticky`. CAUSE is the
 latest loss in the run: `replaced`, `damaged`, `rolled-back`, `restored`, `removed`, or `none`. The rules are:
 
@@ -60,6 +64,7 @@ from simulations.simulator.facts import (
     RemovalRequested,
     Replicated,
 )
+from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
 
 REDUNDANT_ELECTORS_MIN = 3
 """The smallest number of electors for which every quorum includes at least two disks."""
@@ -76,6 +81,16 @@ class _Ttl:
     seconds: int | None
     stated_at: float
     is_replicated: bool = False
+
+
+@dataclass(slots=True)
+class _Tenure:
+    """A period in which a machine had a replicated allocation."""
+
+    machine: str
+    addresses: tuple[Address, ...]
+    since: float
+    until: float = math.inf
 
 
 @dataclass(slots=True)
@@ -101,6 +116,13 @@ class _Key:
     """Whether a disk was lost during the pending request, so that the response may come from that disk."""
     comparable_at: float = 0.0
     """The time from which the key can be compared with the allocations that the daemons list."""
+    tenures: list[_Tenure] = field(default_factory=list)
+    """The periods since the last removal with `--survivors`, oldest first."""
+
+    def end_tenure(self, when: float) -> None:
+        """Ends the current period, if there is one."""
+        if self.tenures:
+            self.tenures[-1].until = min(self.tenures[-1].until, when)
 
 
 class Records:
@@ -131,6 +153,9 @@ class Records:
         """The machines that have served from a restored disk without reaching an up-to-date member."""
         self._cause = "none"
         """The kind of the latest loss, for the tags of violations."""
+        self._snapshot: tuple[str, float] | None = None
+        """The machine and the time of a calm cluster's snapshot, if the latest loss has restored one."""
+        self._decisions = 0
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         request = self._pending.on_fact(fact)
@@ -163,6 +188,7 @@ class Records:
         match fact:
             case ElectorsReport():
                 self._electors[fact.machine] = len(fact.electors)
+                self._follow_decisions(fact.decisions)
                 identities = self._identities.setdefault(fact.machine, set())
                 if identities and fact.identity not in identities:
                     self._end_identity(fact.machine)
@@ -171,6 +197,7 @@ class Records:
                 if fact.isolated:
                     self._stale_machines.add(fact.machine)
                 self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
+                self._snapshot = None if fact.calm_at is None else (fact.machine, fact.calm_at)
             case PowerLost(permanently=True, lost=True) | Departed():
                 self._apply_loss(fact.machine, "removed")
             case RemovalRequested():
@@ -179,6 +206,13 @@ class Records:
                         self._apply_loss(identity.name, "removed")
             case _:
                 pass
+
+    def _follow_decisions(self, number: int) -> None:
+        """Detects a removal with `--survivors`, after which a missing record proves no release."""
+        if number >= self._decisions + SURVIVORS_SKIP:
+            for key in self._keys.values():
+                key.tenures.clear()
+        self._decisions = max(self._decisions, number)
 
     def _end_identity(self, machine: str) -> None:
         """Excuses the unreplicated releases of a machine whose daemon has taken a new identity."""
@@ -194,9 +228,10 @@ class Records:
             key.overlaps_loss = key.request is not None
             if self._may_be_lost(key, is_replicated=key.is_replicated):
                 key.addresses = None
+                key.tenures.clear()
             if key.ttl is not None and self._may_be_lost(key, is_replicated=key.ttl.is_replicated):
                 key.ttl = None
-        self._is_redundant, self._cause = False, cause
+        self._is_redundant, self._cause, self._snapshot = False, cause, None
 
     def _may_be_lost(self, key: _Key, *, is_replicated: bool) -> bool:
         """Returns whether the recent losses may have destroyed every copy of a statement about a key."""
@@ -219,6 +254,7 @@ class Records:
         # A request for the opposite of the latest statement ends that statement.
         if request.is_allocation != bool(key.addresses):
             key.addresses = None
+            key.end_tenure(request.when)
         if key.addresses is None or request.ttl_s is not None:
             key.ttl = None
 
@@ -293,7 +329,20 @@ class Records:
                 if key.comparable_at <= fact.when:
                     key.former_holders |= key.holders
                     key.holders = {holding.machine for holding in holdings}
+                    holdings = [each for each in holdings if not self._may_have_returned(key, each)]
                     yield from self._compare(name, key, holdings)
+                    _follow_tenure(key, holdings, fact.when)
+
+    def _may_have_returned(self, key: _Key, holding: Holding) -> bool:
+        """Returns whether a holding is a reported leftover, whose release no quorum could have proved."""
+        if not holding.is_reported or holding.addresses == key.addresses:
+            return False
+        machine, at = self._snapshot or ("", 0.0)
+        return not any(
+            (tenure.machine, tenure.addresses) == (machine, holding.addresses)
+            for tenure in key.tenures
+            if tenure.since <= at < tenure.until
+        )
 
     def _compare(self, name: str, key: _Key, holdings: Sequence[Holding]) -> Iterator[str]:
         """Reports a key for which the daemons list something other than its latest statement."""
@@ -329,6 +378,16 @@ class Records:
         tag = f"{rule}/{key.kind}/{self._cause}"
         if not self._was_at_stale_machine(key):
             yield f"[{tag}] {text} (stated at {key.stated_at:.2f} s)"
+
+
+def _follow_tenure(key: _Key, holdings: Sequence[Holding], when: float) -> None:
+    """Begins a period if an ordinary key has just been replicated, or is now at another machine."""
+    if key.kind != "ordinary" or not key.addresses:
+        return
+    machine = holdings[0].machine
+    if not key.tenures or (key.tenures[-1].machine, key.tenures[-1].until) != (machine, math.inf):
+        key.end_tenure(when)
+        key.tenures.append(_Tenure(machine, key.addresses, when))
 
 
 def _format(addresses: Sequence[Address]) -> str:

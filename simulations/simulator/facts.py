@@ -130,6 +130,8 @@ class RecordsLost:
     """
     `damaged` for a salvaged store, `restored` for a snapshot that is marked as restored, otherwise empty.
     """
+    calm_at: float | None = None
+    """When the snapshot was taken, if no host or link had failed for a while before."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,6 +295,8 @@ class Holding(NamedTuple):
     """The key, or the sticky name."""
     addresses: tuple[tuple[RingId, Range], ...]
     ttl_s: int | None = None
+    is_reported: bool = False
+    """Whether `check` reports that the key may have been released."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,9 @@ from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.network import Quality
 from simulations.simulator.world.views import addresses_of, progress_of
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
 from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.core.protocol.values import UNCONFIRMED
 
 CHECK_S = 0.5
 """Seconds between two checks."""
@@ -39,7 +41,7 @@ class HealthMonitor:
         """Set by the caller while it injects random faults, which could start and end between two checks."""
         self._state = state
         self._world = state.world
-        self._healthy_since = math.inf
+        self._healthy_since = self._calm_since = math.inf
         self._starts: tuple[int, ...] = ()
         """Each machine's `starts_count` at the latest check, which reveals a restart between two checks."""
         self._members: set[Peer] = set()
@@ -49,7 +51,9 @@ class HealthMonitor:
         """Checks the cluster now, and then every `CHECK_S`."""
         world = self._world
         self._members.update(host.identity for host in world.running() if host.idle and _status(host).ready)
-        self.problem = self._find_fault() or self._find_unsettled()
+        fault = self._find_fault()
+        self._calm_since = math.inf if fault else min(self._calm_since, world.now)
+        self.problem = fault or self._find_unsettled()
         self._starts = self._count_starts()
         self._healthy_since = math.inf if self.problem else min(self._healthy_since, world.now)
         if self.is_healthy and all(machine.idle for machine in world.running()):
@@ -63,6 +67,11 @@ class HealthMonitor:
     def is_healthy(self) -> bool:
         """Whether the cluster is healthy now, and has been for `replication_s`."""
         return self._world.now >= self._healthy_since + self.replication_s and not self._find_fault()
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether no host or link has failed for `replication_s`. A lost identity may remain."""
+        return self._world.now >= self._calm_since + self.replication_s and not self._find_fault()
 
     def unremoved(self) -> list[Peer]:
         """Returns the lost identities that at least one running daemon does not list as removed, sorted."""
@@ -124,6 +133,12 @@ def _status(machine: Machine) -> Status:
     return status
 
 
+def _reports_unconfirmed(machine: Machine) -> bool:
+    check = machine.show(GetCheck())
+    assert isinstance(check, Check)
+    return any(problem.kind == "allocation-unconfirmed" for problem in check.problems)
+
+
 def holdings_of(machine: Machine) -> list[Holding]:
     """Returns the durable allocations and sticky names of a daemon, which must be `idle`."""
     listing = machine.show(GetAllocations())
@@ -133,6 +148,7 @@ def holdings_of(machine: Machine) -> list[Holding]:
             allocation.key if allocation.cluster_wide else allocation.name or allocation.key,
             addresses_of(allocation),
             allocation.ttl_s,
+            UNCONFIRMED in allocation.labels and _reports_unconfirmed(machine),
         )
         for allocation in (listing.allocations if isinstance(listing, Allocations) else ())
         if allocation.durable or allocation.name

@@ -25,7 +25,6 @@ from simulations.simulator.facts import RecordKind
 from simulations.simulator.faults import catalog
 from simulations.simulator.faults.recoveries import is_witnessed
 from simulations.simulator.record_clients import RecordClient
-from simulations.simulator.record_stage import TimedSnapshot
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.workloads.clients import ClientBehaviour
 from simulations.simulator.world.machine import Machine
@@ -173,15 +172,12 @@ class _Rounds:
         self._seed = seed
         self._faults = fault_names
         self._rng = Random(f"{seed}/record-rounds")
-        self._snapshots: dict[str, list[TimedSnapshot]] = {name: [] for name in stage.names}
         self._previous_victim = ""
 
     def take_snapshots(self) -> None:
         """Takes a snapshot of each running host's disk now, and more at random intervals."""
         for machine in self._stage.world.running():
-            self._snapshots[machine.name].append(
-                TimedSnapshot(self._stage.world.now, machine.disk.snapshot())
-            )
+            self._records.snapshot(machine.name)
         self._stage.world.timeline.after(self._rng.expovariate(1 / SNAPSHOT_S), self.take_snapshots)
 
     def play(self, losses: list[str]) -> bool:
@@ -242,9 +238,9 @@ class _Rounds:
         elif loss == "left":
             self._records.leave(name)
         else:
-            snapshots = self._snapshots[name]
-            recent = snapshots[-self._rng.choice((5, 15, len(snapshots))) :]
-            self._records.restore(name, marked=loss == "restored", snapshot=self._rng.choice(recent))
+            count = len(self._records.snapshots[name])
+            age = self._rng.randint(1, min(count, self._rng.choice((5, 15, count))))
+            self._records.restore(name, marked=loss == "restored", index=-age)
 
     def bring_back(self, names: Sequence[str], losses: list[str]) -> None:
         """Boots hosts that were removed or have left, each with its old disk or an empty one."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
-from typing import NamedTuple
 
 from simulations.simulator.facts import RecordKind
 from simulations.simulator.faults import catalog
@@ -21,7 +20,6 @@ from simulations.simulator.faults.upgrades import install
 from simulations.simulator.health import CHECK_S, HealthMonitor
 from simulations.simulator.record_clients import RecordClient, RecordClients
 from simulations.simulator.releases import PREVIOUS
-from simulations.simulator.world.disk import Snapshot
 from simulations.simulator.world.machine import Machine
 from weaveipam.core.protocol.codec import WIRE
 
@@ -31,13 +29,6 @@ RECOVERY_S = 240.0
 """Seconds within which a repaired cluster must be healthy."""
 STEP_S = 0.05
 """Seconds between two checks for a response."""
-
-
-class TimedSnapshot(NamedTuple):
-    """The contents of a disk, and when it had them."""
-
-    at: float
-    disk: Snapshot
 
 
 class RecordStage:
@@ -58,7 +49,8 @@ class RecordStage:
         self._world = state.world
         self._rng = rng
         self._run = run
-        self._snapshots: dict[str, TimedSnapshot] = {}
+        self.snapshots: dict[str, list[tuple[float, HostSnapshot]]] = {}
+        """The snapshots of each host with their times, oldest first."""
         self.monitor.start()
 
     # Clients
@@ -102,14 +94,15 @@ class RecordStage:
 
     def snapshot(self, name: str) -> None:
         """Takes a snapshot of a host's disk."""
-        self._state.observer.mark("disk", "a snapshot", [name])
-        self._snapshots[name] = TimedSnapshot(self._world.now, self._world.machines[name].disk.snapshot())
+        now, disk = self._world.now, self._world.machines[name].disk.snapshot()
+        snapshot = HostSnapshot(disk, [], now if self.monitor.is_calm else None)
+        self.snapshots.setdefault(name, []).append((now, snapshot))
 
-    def restore(self, name: str, *, marked: bool, snapshot: TimedSnapshot | None = None) -> None:
+    def restore(self, name: str, *, marked: bool, index: int = -1) -> None:
         """Boots a host from a snapshot, by default its last. `marked` runs `weaveipam restored` first."""
-        at, disk = snapshot or self._snapshots[name]
+        at, snapshot = self.snapshots[name][index]
         machine = self._prepare(name, f"is restored from a snapshot of {at:.1f} s")
-        self._state.roll_back(machine, HostSnapshot(disk, []), identity_rng=self._rng if marked else None)
+        self._state.roll_back(machine, snapshot, identity_rng=self._rng if marked else None)
 
     def replace_disk(self, name: str) -> None:
         """Boots a host with an empty disk. This also brings back a host that was lost and removed."""

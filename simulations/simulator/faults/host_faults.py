@@ -53,6 +53,8 @@ class HostSnapshot(NamedTuple):
 
     disk: Snapshot
     clients: list[Client]
+    calm_at: float | None = None
+    """See `RecordsLost.calm_at`."""
 
 
 @dataclass(slots=True)
@@ -338,7 +340,11 @@ class FaultState:
         if identity_rng is not None:
             mark_restored(machine, identity_rng)
         self.world.report_lost_records(
-            machine, older=True, isolated=isolated, cause="" if identity_rng is None else "restored"
+            machine,
+            older=True,
+            isolated=isolated,
+            cause="" if identity_rng is None else "restored",
+            calm_at=snapshot.calm_at,
         )
         for client in restored_clients:
             client.leaving = False

@@ -405,11 +405,17 @@ class World:
         self.emit(Abandoned(self.now, number, by_client=True))
 
     def report_lost_records(
-        self, machine: Machine, *, older: bool = False, isolated: bool = False, cause: str = ""
+        self,
+        machine: Machine,
+        *,
+        older: bool = False,
+        isolated: bool = False,
+        cause: str = "",
+        calm_at: float | None = None,
     ) -> None:
         """Reports to the checkers that a disk was lost or rolled back. See `RecordsLost` for details."""
         self.has_lost_records = True
-        self.emit(RecordsLost(self.now, machine.name, older, isolated, cause))
+        self.emit(RecordsLost(self.now, machine.name, older, isolated, cause, calm_at))
 
     def _report_result(
         self, number: int, is_allocation: bool, result: RequestResult | None, callback: ResponseCallback

@@ -31,6 +31,7 @@ from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.electors import _choose
 from weaveipam.core.decisions.housekeeping import Housekeeping
+from weaveipam.core.decisions.names import orphaned_allocations
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.forming.seeds import Seeds
 from weaveipam.core.gossip.members import Members
@@ -47,6 +48,7 @@ from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.pool_choice import _implied_by_ranges, _without_restricted
 from weaveipam.core.state.allocation_manager import AllocationManager
+from weaveipam.core.state.audit import audit
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
 from weaveipam.core.state.grants import Grants
@@ -237,7 +239,7 @@ DEFECTS = (
         Mutation(
             Recall.must_wait,
             "request.durable and is_plain and self.is_pending()",
-            "is_plain and self._is_done and not request.durable",
+            "is_plain and self._receipts.has_recalled and not request.durable",
         ),
         caught_by="local",
         seed=1,
@@ -246,7 +248,7 @@ DEFECTS = (
     defect(
         "durable-keys-wait-after-recall",
         "A daemon with a new identity keeps durable requests waiting after it has fetched its records.",
-        Mutation(Recall.must_wait, "self.is_pending()", "self._is_done or self.is_pending()"),
+        Mutation(Recall.must_wait, "self.is_pending()", "self._receipts.has_recalled or self.is_pending()"),
         caught_by="local",
         seed=86,
         faults=("disk-loss",),
@@ -674,6 +676,32 @@ DEFECTS = (
         caught_by="claim",
         seed=2,
         scenario="service-pledges",
+    ),
+    defect(
+        "second-heir-forgets-origin",
+        "The removal of an heir labels its inherited keys as the heir's own.",
+        Mutation(orphaned_allocations, "as_inherited(record.kept, record.origin)", "record.kept"),
+        caught_by="records",
+        seed=1,
+        scenario="records-heir-removed",
+    ),
+    defect(
+        "recalled-key-has-no-receipt",
+        "A released key returns and is reported, although the electors could have proved its release.",
+        Mutation(Recall._issue_receipts, "self._replica_set.issue_receipt(..., ...)", "None"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-restored-reinstalled",
+    ),
+    defect(
+        "returned-key-not-reported",
+        "A key whose release no quorum can prove returns, and `check` is quiet.",
+        Mutation(audit, "_unconfirmed_problems(local)", "()"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-restored-reinstalled",
     ),
     defect(
         "poor-daemon-stays-poor",

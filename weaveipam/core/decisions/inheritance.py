@@ -31,7 +31,7 @@ from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.newest_record import Newest, apply_newest, is_same
-from weaveipam.core.state.replicas import as_inherited, record_place
+from weaveipam.core.state.replicas import as_inherited, as_unconfirmed, inherited_from, record_place
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
 from weaveipam.core.transfer.grant_contents import adopt_allocation
@@ -186,11 +186,23 @@ def inherit(local: LocalState, inherited: Iterable[tuple[Allocation, str]], now:
             local.receive_allocation(idle)
             stored.append(Leased(idle))
         else:
-            adopted, conflicts = adopt_allocation(local, as_inherited(allocation, holder), holder)
+            adopted, conflicts = adopt_allocation(local, _with_labels(local, allocation, holder), holder)
             if adopted is not None:
                 stored.append(Leased(adopted))
             reports += conflicts
     return [Persist(tuple(stored), (), Durability.HOST), *reports] if stored else [*reports]
+
+
+def _with_labels(local: LocalState, allocation: Allocation, holder: str) -> Allocation:
+    """
+    Labels an inherited allocation that this daemon's disk lacks.
+
+    If the daemon has recalled this node's keys without finding it, its record had reached only a minority.
+    Its client may have released the key since, or may still use the addresses.
+    """
+    inherited = as_inherited(allocation, holder)
+    is_own_key = not allocation.name and inherited_from(inherited) == local.me.name
+    return as_unconfirmed(inherited) if is_own_key and local.allocations.receipts.has_recalled else inherited
 
 
 def _is_stored(local: LocalState, allocation: Allocation) -> bool:

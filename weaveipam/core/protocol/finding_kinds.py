@@ -31,7 +31,7 @@ _NAMES = {
     """,
     Kind("cluster", "warning"): """
         identity-left-over not-voting foreign pod-gone unreplicated restore-unfinished different-preset
-        different-keys
+        different-keys allocation-unconfirmed
     """,
     Kind("cluster", "info"): """
         different-version

@@ -573,6 +573,8 @@ INTERFACE_LABEL = "weaveipam.io/interface"
 """The label in which an idle sticky name keeps `Allocation.interface`. The electors' replicas omit it."""
 KEPT_FROM_LABEL = "weaveipam.io/kept-from"
 """The label that names the removed member that had a durable allocation. A repeated request deletes it."""
+UNCONFIRMED = ("weaveipam.io/unconfirmed", "true")
+"""The label and value of a durable allocation that may have been released. A repeated request deletes it."""
 MANAGED_BY_LABEL = "weaveipam.io/managed-by"
 """The label by which a controller recognizes its own pool and allocations."""
 MANAGED_BY_SERVICES = (MANAGED_BY_LABEL, "services")

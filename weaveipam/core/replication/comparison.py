@@ -5,6 +5,7 @@ Suppose that a node is restored from last week's snapshot. Its disk still lists 
 been released, lacks newer ones, and has outdated TTLs. The rules are:
 
 - An allocation with an unverified receipt that no longer has a record was released, so it is deleted.
+- If its receipt does not prove that it ever had a record, it stays, and is labelled as unconfirmed.
 - If a record and an allocation have the same key or address, the newer one wins (see `state.newest_record`).
 - If a record of this node is missing from the disk, its allocation is stored, so that the key keeps its
   addresses. The allocation is foreign for now. If another member has inherited the addresses,
@@ -21,11 +22,13 @@ from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Leased, Receipt
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.replication.replica_set import SELF_QUORUM_ELECTORS_MAX
+from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.newest_record import Newest, apply_newest, drop_outdated, is_same
 from weaveipam.core.state.replicas import (
     as_inherited,
+    as_unconfirmed,
     inherited_from,
     is_durable_record,
     record_place,
@@ -54,9 +57,11 @@ class Comparison:
         `records` is None if the cluster does not replicate yet. All allocations are then kept.
         """
         by_place = {record.place: record for record in records or ()}
+        allocations = self._local.allocations
+        unverified = allocations.receipts.unverified()
         outdated = [
             allocation
-            for allocation in self._local.allocations.receipts.unverified()
+            for allocation in unverified
             if not self._survives(
                 allocation, by_place.get(record_place(allocation)), is_known=records is not None
             )
@@ -67,6 +72,11 @@ class Comparison:
         # Handle this node's own records first, and older allocations before newer ones.
         for record, kept in sorted(replicas, key=lambda pair: (pair[0].origin != name, pair[1].since)):
             steps += self._compare(record, kept)
+        for allocation in unverified:
+            has_stayed = allocations.get(allocation.network, allocation.key) is allocation
+            if has_stayed and allocations.receipts.of(allocation) is None:
+                manager = AllocationManager(self._local)
+                steps.append(manager.update(allocation, as_unconfirmed(allocation), self._now))
         return steps
 
     def _survives(self, allocation: Allocation, record: NameRecord | None, *, is_known: bool) -> bool:

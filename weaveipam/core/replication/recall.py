@@ -16,14 +16,14 @@ The fetch has two phases:
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from random import Random
 
 from ring.address import Range
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
-from weaveipam.core.protocol.decisions import RingRanges
+from weaveipam.core.protocol.decisions import NameRecord, RingRanges
 from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.keys import CNI, GATEWAY, NODE
 from weaveipam.core.protocol.messages.names import NameReply
@@ -33,6 +33,7 @@ from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.replication.comparison import Comparison
 from weaveipam.core.replication.record_fetch import PAUSE_MAX, RecordFetch, SendRequest
+from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
@@ -52,15 +53,16 @@ class Recall:
         local: LocalState,
         membership: MembershipView,
         rng: Random,
-        state: AcceptorState,
+        replica_set: ReplicaSet,
         ask: SendRequest,
     ) -> None:
         self._local = local
         self._membership = membership
         self._rng = rng
-        self._state = state
+        self._replica_set = replica_set
+        self._state = replica_set.state
         self._ask = ask
-        self._is_done = False
+        self._receipts = local.allocations.receipts
         self._was_removed = False
         """Whether a decision has removed an earlier identity."""
         self._fetch: RecordFetch | None = None
@@ -69,16 +71,21 @@ class Recall:
         self._retry = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s, at=-math.inf)
 
     def restore(self, records: Iterable[Record]) -> None:
-        """Determines from the stored records whether this identity has already completed the fetch."""
-        self._is_done = Recalled(self._local.me) in records
+        """Determines whether this identity has completed the fetch. Call it after loading the disk."""
+        self._receipts.has_recalled = Recalled(self._local.me) in records
+        if not self._receipts.has_recalled:
+            for allocation in filter(is_durable_record, self._local.foreign.all()):
+                self._receipts.distrust(allocation)
 
     # Clients
 
     def is_pending(self) -> bool:
         """Returns whether the records have yet to be fetched, and schedules the fetch if so."""
         local = self._local
-        is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
-        if not (is_due or local.allocations.receipts.has_unverified):
+        is_due = not self._receipts.has_recalled and (
+            self._was_removed or any(map(local.is_earlier, local.rings.owners))
+        )
+        if not (is_due or self._receipts.has_unverified):
             return False
         if self._fetch is None:
             self._retry.at = -math.inf
@@ -93,7 +100,7 @@ class Recall:
 
     def _may_be_outdated(self, allocation: Allocation) -> bool:
         """Returns whether the electors' records may show that an allocation on the disk is outdated."""
-        if self._local.allocations.receipts.is_unverified(allocation):
+        if self._receipts.is_unverified(allocation):
             return True
         return (
             is_durable_record(allocation) and self._local.foreign.includes(allocation) and self.is_pending()
@@ -141,7 +148,7 @@ class Recall:
             return self.why_waiting() if may_be_durable and self.is_pending() else None
         if self._may_be_outdated(allocation):
             return self.why_waiting()
-        if not (local.foreign.includes(allocation) and local.allocations.receipts.is_confirmed(allocation)):
+        if not (local.foreign.includes(allocation) and self._receipts.is_confirmed(allocation)):
             return None
         ring, address = record_place(allocation)
         holder = local.holder_at(ring, address.start)
@@ -168,7 +175,7 @@ class Recall:
         if before.config is not state.config or before.admitted != state.admitted:
             self._fetch, self._retry.at = None, -math.inf
             former = chain((removal.peer for removal in state.config.removed), state.config.closed)
-            self._was_removed = not self._is_done and any(map(self._local.is_earlier, former))
+            self._was_removed = not self._receipts.has_recalled and any(map(self._local.is_earlier, former))
 
     @property
     def wake_at(self) -> float:
@@ -198,7 +205,7 @@ class Recall:
 
     def _resend_tombstones(self) -> None:
         """Queues the tombstones for an earlier identity, which the previous process may not have sent."""
-        for end in self._local.tombstones_for_earlier() if self._is_done else ():
+        for end in self._local.tombstones_for_earlier() if self._receipts.has_recalled else ():
             self._local.allocations.queue_for_replication(end.place)
 
     def _ask_for_page(self, elector: Peer, now: float) -> list[Step]:
@@ -223,7 +230,7 @@ class Recall:
         if fetch is None or not RULES.is_majority(electors, fetch.responses):
             return []
         if self._places is None:
-            return self._finish([*chain(*fetch.responses.values())], now)
+            return self._finish(fetch.responses, now)
         self._fetch = RecordFetch(self._second_phase_spans(self._places), electors, self._rng, is_brief=False)
         self._places = None
         self._retry.soon(now)
@@ -237,7 +244,7 @@ class Recall:
         earlier identities own.
         """
         local = self._local
-        for ring, address in chain(places, map(record_place, local.allocations.receipts.unverified())):
+        for ring, address in chain(places, map(record_place, self._receipts.unverified())):
             yield RingRanges(ring, (address,))
         for peer in filter(local.is_earlier, local.rings.owners):
             for ring, runs in local.rings.all().items():
@@ -258,11 +265,24 @@ class Recall:
         )
         return NameList(tuple(records))
 
-    def _finish(self, lists: list[NameList] | None, now: float) -> list[Step]:
+    def _issue_receipts(self, records: Iterable[NameRecord], lists: Mapping[Peer, list[NameList]]) -> None:
+        """
+        Issues receipts for the records that the whole quorum has.
+
+        This daemon cannot replicate them before it owns their addresses. Without a receipt, a snapshot from
+        that time would revive them after their release.
+        """
+        stores = [{it.place: it.kept for page in pages for it in page.names} for pages in lists.values()]
+        for record in records:
+            if all(store.get(record.place) == record.kept for store in stores):
+                self._replica_set.issue_receipt(record, lists.keys())
+
+    def _finish(self, lists: Mapping[Peer, list[NameList]] | None, now: float) -> list[Step]:
         """Reconciles the disk with a quorum's lists and ends the fetch. With None, the disk is trusted."""
-        records = None if lists is None else names_in_use([*lists, self._leftover_records()])
+        records = None if lists is None else names_in_use([*chain(*lists.values()), self._leftover_records()])
         steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)
-        self._is_done, self._fetch = True, None
+        self._issue_receipts(records or (), lists or {})
+        self._receipts.has_recalled, self._fetch = True, None
         self._retry.stop()
         self._local.changes.confirmed = self._local.changes.conditions = True
         report = Report.info("records-recalled", records=len(records or ()))

@@ -65,7 +65,7 @@ class Replicator:
         self.backlog = Backlog(local)
         self._fingerprints = Fingerprints()
         self._outbox = Outbox(local, rng, replica_set, self.backlog, self._send)
-        self.recall = Recall(local, membership, rng, replica_set.state, self._send)
+        self.recall = Recall(local, membership, rng, replica_set, self._send)
         self.names = NameClaims(membership, local, waiting, replica_set, self._outbox, self.backlog)
         self._nameless = NamelessRecords(local, replica_set, self._outbox, self.backlog, self._fingerprints)
         self._reconciliation = Reconciliation(

@@ -155,9 +155,10 @@ class AddressManager:
             (record for record in other_records if isinstance(record, PendingGrant)), now
         )
         self.leaver.restore(other_records, now)
-        self.replicator.recall.restore(other_records)
         self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
-        return [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
+        steps = [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
+        self.replicator.recall.restore(other_records)
+        return steps
 
     def serve(self, now: float) -> list[Step]:
         """Starts serving requests, beginning with those that are already waiting."""

@@ -18,7 +18,7 @@ from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.requests.pools import PoolPage
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, UNCONFIRMED, Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice, PoolSpace
@@ -46,7 +46,7 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
         problems += _check_counters(local, pool_slice)
     for name in pools:
         problems += _hold_problems(local.pools[name])
-    return problems if page.after else problems + pod_problems(local)
+    return problems if page.after else [*problems, *pod_problems(local), *_unconfirmed_problems(local)]
 
 
 def pod_problems(local: LocalState) -> list[Problem]:
@@ -78,6 +78,20 @@ def pod_problems(local: LocalState) -> list[Problem]:
         )
         problems.append(Problem("pod-unallocated", detail))
     return problems
+
+
+def _unconfirmed_problems(local: LocalState) -> list[Problem]:
+    """Reports the durable allocations that may have come back after their release."""
+    keys = sorted(each.key for each in local.allocations.durable() if UNCONFIRMED in each.labels)
+    if not keys:
+        return []
+    detail = (
+        f"these durable keys date from before {local.me.name} was restored, reinstalled or removed, and may "
+        f"have been released since: {listed(keys)}. They keep their addresses. Repeat the request of each "
+        "key that is in use, and release a key only if no machine has its address. All of them have the "
+        f"label {UNCONFIRMED[0]} in weaveipam allocations -o json"
+    )
+    return [Problem("allocation-unconfirmed", detail)]
 
 
 def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:

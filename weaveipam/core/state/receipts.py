@@ -27,6 +27,8 @@ class Receipts:
         self._unverified: dict[tuple[str, str], Allocation] = {}
         self._unsaved: dict[tuple[str, str], Allocation] = {}
         """The allocations whose receipts have changed, but have not been written yet."""
+        self.has_recalled = False
+        """Whether this identity has read the records of its earlier identities from a quorum."""
 
     def restore(self, records: Iterable[Leased], me: Peer) -> None:
         """Loads the receipts from stored records."""
@@ -37,6 +39,12 @@ class Receipts:
                 self._receipts[_key(record.allocation)] = interned.setdefault(receipt, receipt)
                 if receipt.incarnation != me.incarnation:
                     self._unverified[_key(record.allocation)] = record.allocation
+
+    def distrust(self, allocation: Allocation) -> None:
+        """Makes an earlier identity's allocation unverified although it has no receipt."""
+        if self.of(allocation) is None:
+            self.set(allocation, Receipt(incarnation=0))
+            self._unverified[_key(allocation)] = allocation
 
     def of(self, allocation: Allocation) -> Receipt | None:
         """Returns the receipt of an allocation, or None if it has none."""

@@ -9,7 +9,14 @@ from __future__ import annotations
 
 from ring.address import Range
 from weaveipam.core.protocol.keys import GATEWAY, NODE
-from weaveipam.core.protocol.values import KEPT_FROM_LABEL, NAMES, Allocation, RingId
+from weaveipam.core.protocol.values import (
+    KEPT_FROM_LABEL,
+    MANAGED_BY_LABEL,
+    NAMES,
+    UNCONFIRMED,
+    Allocation,
+    RingId,
+)
 from weaveipam.core.state.name_store import Place
 
 
@@ -78,6 +85,18 @@ def as_claimed(allocation: Allocation) -> Allocation:
 def inherited_from(allocation: Allocation) -> str:
     """Returns the node from which an unclaimed allocation was inherited, or "" for any other allocation."""
     return next((value for name, value in allocation.labels if name == KEPT_FROM_LABEL), "")
+
+
+def as_unconfirmed(allocation: Allocation) -> Allocation:
+    """
+    Labels an allocation whose release no quorum can prove or rule out, so that `check` reports it.
+
+    A controller's allocation is returned unchanged, because the controller compares it with its object.
+    """
+    if MANAGED_BY_LABEL in dict(allocation.labels):
+        return allocation
+    labels = tuple(sorted({*allocation.labels, UNCONFIRMED}))
+    return allocation._replace(labels=labels, changed=allocation.changed + 1)
 
 
 def renamed_key(key: str, donor: str) -> str:

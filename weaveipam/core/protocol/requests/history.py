@@ -12,7 +12,7 @@ from typing import Annotated, NamedTuple
 
 from ring.address import Family
 from ring.limits import Address, Between
-from weaveipam.core.protocol.values import Allocation, Endpoint
+from weaveipam.core.protocol.values import UNCONFIRMED, Allocation, Endpoint
 
 ENDED_MAX = 100
 """The most ended allocations in one member's response."""
@@ -134,10 +134,10 @@ def labels_after_repeat(
     """
     Returns the labels that an allocation has after its request has been repeated.
 
-    The labels normally stay unchanged. Docker containers are the exception, because their name and MAC
-    address are known only after they have started.
+    The request confirms that the allocation is in use, and the other labels normally stay unchanged. Docker
+    containers are the exception, because their name and MAC address are known only after they have started.
     """
     is_container = allocation.key.startswith(DOCKER_PREFIX) and MAC_LABEL in dict(allocation.labels)
     if is_container and {CONTAINER_LABEL, MAC_LABEL} <= dict(requested).keys():
         return tuple(sorted(requested))
-    return allocation.labels
+    return tuple(label for label in allocation.labels if label != UNCONFIRMED)

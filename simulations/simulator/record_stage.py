@@ -22,6 +22,7 @@ from simulations.simulator.record_clients import RecordClient, RecordClients
 from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.world.machine import Machine
 from weaveipam.core.protocol.codec import WIRE
+from weaveipam.core.state.replicas import inherited_from
 
 RESPONSE_S = 30.0
 """Seconds for which a scenario waits for a response."""
@@ -140,7 +141,9 @@ class RecordStage:
         self._wait(lambda: all(host.idle for host in self._world.running()), RESPONSE_S, STEP_S / 10)
         for client in self.clients.by_key.values():
             if client.node == name:
-                client.node = next((holder.name for holder, _ in self.clients.find(client)), name)
+                # A key that is still labelled with its node goes back there when the node returns.
+                holders = (host.name for host, it in self.clients.find(client) if not inherited_from(it))
+                client.node = next(holders, name)
         self.repeat_all()
 
     def bring_back(self, name: str) -> None:

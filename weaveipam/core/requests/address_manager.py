@@ -72,7 +72,7 @@ from weaveipam.core.transfer.gateway_claims import GatewayClaims
 from weaveipam.core.transfer.grant_contents import (
     accept_contents,
     is_accepted_whole,
-    is_withheld,
+    is_too_early,
     parts_of,
     resolve_stale_waits,
 )
@@ -408,7 +408,7 @@ class AddressManager:
             # The grant is invalid, or meant for an earlier identity. Merge its valid statements, but do not
             # acknowledge it.
             return [step for part in parts for step in self.learn(part, now)]
-        if not is_accepted_whole(parts, trusted) or is_withheld(self.local, grant):
+        if not is_accepted_whole(parts, trusted) or is_too_early(self.local, grant):
             return []  # untrusted or too early, and the donor will retransmit it
         changes = [
             self.local.merge(part.ring, ring) for part, ring in zip(parts, trusted, strict=True) if ring

@@ -190,15 +190,18 @@ def is_accepted_whole(parts: Sequence[Ownership], trusted: Sequence[Ring | None]
     return sum(run.size for ring in trusted if ring for run in ring) == granted
 
 
-def is_withheld(local: LocalState, message: Grant) -> bool:
+def is_too_early(local: LocalState, message: Grant) -> bool:
     """
-    Returns whether a grant has allocations in addresses that a pending decision may remove from a pool.
+    Returns whether a grant has allocations that this daemon cannot accept yet.
 
-    This daemon has already reported to the decision's proposer which of those addresses it has in use, so it
-    must not accept more allocations there.
+    A pending decision may remove their addresses from a pool, and this daemon has already told its proposer
+    which of those are in use here. Or a restored disk lists the addresses for a key that has probably been
+    released, which would displace the newer allocation.
     """
+    is_unverified = local.allocations.receipts.is_unverified
     return any(
         meeting(local.cooldowns.withheld(ring), addresses)
+        or any(map(is_unverified, local.allocations.within(ring, addresses)))
         for allocation in message.allocations
         for ring, addresses in allocation.ranges
     )

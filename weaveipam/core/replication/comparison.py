@@ -132,9 +132,12 @@ class Comparison:
         local, me = self._local, self._local.me
         holder = local.holder_at(record.ring, record.address.start)
         is_earlier = local.is_earlier(holder)
-        if not is_earlier and not (record.origin == me.name and holder != me):
+        is_on_disk = is_same(local.allocations.at(record.ring, record.address.start), replica)
+        # This daemon is the holder if an heir has already returned the address for the key on the disk.
+        is_own = is_on_disk if holder == me else is_earlier or record.origin == me.name
+        if not is_own:
             return []
-        if not is_same(local.allocations.at(record.ring, record.address.start), replica):
+        if not is_on_disk:
             if local.names.has_tombstone(record):
                 return self._end_record(record) if is_earlier else []
             if not replica.name:

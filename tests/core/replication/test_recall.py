@@ -6,15 +6,16 @@ import pytest
 
 from support.cluster import Cluster, MakeCluster, MakePool, messages, pool
 from weaveipam.core.protocol.effects import TakeNewIdentity
-from weaveipam.core.protocol.messages.names import NameRequest
+from weaveipam.core.protocol.messages.names import NameReply, NameRequest
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
 from weaveipam.core.protocol.messages.voting import Prepare
 from weaveipam.core.protocol.records import RecordKey
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released, Want
+from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
-from weaveipam.core.protocol.values import Assigned
+from weaveipam.core.protocol.values import KEPT_FROM_LABEL, Assigned
 from weaveipam.core.state.name_store import TOMBSTONES_MAX
 
 
@@ -500,3 +501,119 @@ def test_a_reclaimed_allocation_of_a_snapshot_loses_to_its_successor(three: Clus
     three.run(5)
 
     assert held(three, "abc") == {"vm": new}
+
+
+def unconfirmed(made: Cluster, name: str) -> str:
+    """What `check` says about the keys of a daemon that may have been released."""
+    problems = made.answer(name, GetCheck()).problems
+    return "".join(problem.detail for problem in problems if problem.kind == "allocation-unconfirmed")
+
+
+@pytest.mark.slow
+def test_keys_keep_their_origin_through_the_removal_of_their_heir() -> None:
+    """`--release-durable` selects by this label, and the node needs it to get a renamed key back."""
+    made, members = Cluster(), "abc"
+    made.form("abcd", pool("p", "10.0.0.0/21"))
+    made.run(5)
+    had = {key: give(made, "d", key, cluster_wide=key == "vip") for key in ("vm", "vip")}
+    made.run(2)
+    made.crash("d")
+    remove(made, "d", "a")
+    (heir,) = (name for name in members if held(made, name))
+    members = members.replace(heir, "")
+    for name in members:
+        give(made, name, "vm")
+    made.crash(heir)
+    remove(made, heir, members[0])
+
+    kept = [each for name in members for each in made.answer(name, GetAllocations()).allocations]
+    labels = ((KEPT_FROM_LABEL, "d"),)
+    assert {each.key: each.labels for each in kept if each.labels} == {"vm of d": labels, "vip": labels}
+    made.start("d")
+    made.run(10)
+    assert give(made, "d", "vm") == had["vm"]
+
+
+@pytest.mark.slow
+def test_a_key_without_proof_is_reported_until_its_client_repeats_it(three: Cluster) -> None:
+    """A snapshot from a partition cannot show which of its keys were released. Both keep their addresses."""
+    three.cut = {"c"}
+    had = {key: give(three, "c", key) for key in ("released", "running")}
+    snapshot = dict(three.hosts["c"].disk)
+    free(three, "c", "released")
+    three.cut = set()
+    restore(three, "c", snapshot)
+    remove(three, "c", "a")
+    three.start("c")
+    three.run(5)
+
+    assert held(three, "abc") == had
+    assert ": released, running." in unconfirmed(three, "c")
+    give(three, "c", "running")
+    assert ": released." in unconfirmed(three, "c")
+    free(three, "c", "released")
+    assert not unconfirmed(three, "c")
+
+
+@pytest.mark.slow
+def test_a_record_that_only_the_removal_finds_is_kept_and_reported() -> None:
+    """The record has reached one of five electors, which the recall misses. Its machine may still run."""
+    made = Cluster()
+    made.form("abcde", pool("p", "10.0.0.0/21"))
+    made.run(5)
+    made.cut = {"a", "e"}
+    first = give(made, "e", "vm")
+    made.run(0.05)
+    made.lose_disk("e")
+    made.cut = set()
+    made.lose(NameReply, of="a")
+    made.start("e")
+    second = give(made, "e", "vm")
+    made.lose()
+    remove(made, "e", "a")
+
+    assert held(made, "abcde") == {"vm": second, "vm of e": first}
+    assert ": vm of e." in unconfirmed(made, "e")
+
+
+@pytest.mark.slow
+def test_a_key_that_is_reclaimed_before_the_recall_gets_its_later_ttl(three: Cluster) -> None:
+    """The heir returns only the address, so the daemon must still compare the key with its record."""
+    three.allocate("c", "", Allocate("vm", durable=True, ttl_s=600))
+    three.run(2)
+    snapshot = dict(three.hosts["c"].disk)
+    three.allocate("c", "", Allocate("vm", durable=True, ttl_s=86_400))
+    three.run(2)
+    three.crash("c")
+    remove(three, "c", "a")
+    three.lose(NameRequest, of="c")
+    restore(three, "c", snapshot)
+    three.run(2)
+    three.lose()
+    three.run(5)
+
+    assert [each.ttl_s for each in three.answer("c", GetAllocations()).allocations] == [86_400]
+
+
+@pytest.mark.slow
+def test_a_name_that_arrives_before_the_recall_keeps_its_address(three: Cluster) -> None:
+    """The snapshot lists the name's address for a key that was released."""
+    (old,) = give(three, "c", "vm")
+    three.run(2)
+    snapshot = dict(three.hosts["c"].disk)
+    free(three, "c", "vm")
+    want = Want(family=old.family, within=(old.range,))
+    three.allocate("a", "", Allocate("pod", wants=(want,), name="db", sticky=True))
+    free(three, "a", "pod")
+    three.drop = lambda name, send: (
+        name == "c"
+        and any(
+            isinstance(it, NameRequest) or (isinstance(it, SpaceRequest) and it.key) for it in messages(send)
+        )
+    )
+    restore(three, "c", snapshot)
+    request = three.ask("c", Allocate("pod", name="db", sticky=True, wait_s=20), 4)
+    three.lose()
+    three.run(10)
+
+    assert three.responses[request].allocation.client_addresses == (old,)

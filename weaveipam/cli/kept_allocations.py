@@ -37,8 +37,8 @@ def report_kept(names: Sequence[str]) -> None:
             if kept := ask_cluster("GET", ALLOCATIONS, label=f"{KEPT_FROM_LABEL}={name}")["allocations"]:
                 heirs = short_names(sorted({allocation["node"] for allocation in kept}))
                 note(
-                    f"kept {_describe(len(kept))} of {name}, now on {heirs}. If their machines are gone too, "
-                    f"release them: weaveipam peer remove {name} --release-durable"
+                    f"kept {_describe(len(kept))} of {name}, now on {heirs}. Only if their machines are gone "
+                    f"too, release them: weaveipam peer remove {name} --release-durable"
                 )
 
 

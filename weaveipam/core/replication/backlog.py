@@ -76,6 +76,6 @@ class Backlog:
         if self.is_limited:
             detail += (
                 f". A daemon replicates at most {self._local.settings.names_max:,} durable allocations "
-                "without a name, and this one has more. Release some, or allocate at other nodes"
+                "without a name, and this one has more. Allocate at other nodes, or release unused ones"
             )
         return [Problem("unreplicated", detail)]

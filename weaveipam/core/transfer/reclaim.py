@@ -42,6 +42,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import DuplicateUse, KeyHolder
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Loan, MemberState, RingId
+from weaveipam.core.protocol.wording import DUPLICATE_ADVICE
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
@@ -341,8 +342,8 @@ def describe_conflict(duplicate: DuplicateUse) -> str:
     one, other = duplicate.one, duplicate.other
     text = describe_address_range(duplicate.ring.family, duplicate.range)
     return (
-        f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}; "
-        "release one of the two"
+        f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}. "
+        f"{DUPLICATE_ADVICE}"
     )
 
 

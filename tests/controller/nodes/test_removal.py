@@ -38,6 +38,7 @@ class Cluster:
         self.members = {name: member(name) for name in names}
         self.bindings: dict[str, str] = {}
         self.awaited: dict[str, list[str]] = {}
+        self.unknown: list[str] = []
         self.now = 0.0
         self.planner = RemovalPlanner(outside=outside)
         self.check()
@@ -51,7 +52,7 @@ class Cluster:
             self.bindings,
             self.now,
             LONG_AFTER_S,
-            DecisionInfo(awaited=self.awaited),
+            DecisionInfo(unknown=self.unknown, awaited=self.awaited),
         )
         self.bindings = dict(plan.bindings)
         return plan
@@ -356,6 +357,20 @@ def test_announced_deletions_delay_no_removal(strays: str, is_announced: bool, r
 
     assert removed == cluster.removed(GRACE_S - 1)
     assert [] == cluster.removed(1)
+
+
+def test_an_unknown_identity_shortens_no_grace_period() -> None:
+    """Its removal never completes, so every later Node would lose its grace period."""
+    cluster = Cluster("abcdef")
+    del cluster.nodes["e"]
+    cluster.dies("e")
+    cluster.unknown = [member("e").identity]
+    cluster.removed(3 * GRACE_S)
+    del cluster.nodes["f"]
+    cluster.dies("f")
+
+    assert ["e"] == cluster.removed(GRACE_S - 1)
+    assert ["e", "f"] == cluster.removed(1)
 
 
 def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:

@@ -234,7 +234,7 @@ class NodeController:
         awaited: dict[str, Collection[str]] = {}
         for reclaim in progress.get("reclaims", ()):
             awaited |= dict.fromkeys(identities(reclaim["closed"]), identities(reclaim["awaited"]))
-        decisions = DecisionInfo(absent=absent, electors=electors, awaited=awaited)
+        decisions = DecisionInfo(absent=absent, electors=electors, unknown=self._unknown, awaited=awaited)
         return self._planner.plan(members, nodes, bound, now, wall_s, decisions)
 
     async def _find_survivors(

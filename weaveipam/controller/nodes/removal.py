@@ -111,6 +111,8 @@ class DecisionInfo:
     """The unreachable identities. The membership view can lack some, because it has one for each name."""
     electors: Collection[str] = ()
     """The identities of the electors (voting members)."""
+    unknown: Collection[str] = ()
+    """The identities that the daemon does not know, so that their removal stays overdue."""
     awaited: Mapping[str, Collection[str]] = field(default_factory=dict)
     """
     For each identity whose removal is decided, the identities that its addresses wait for.
@@ -228,7 +230,7 @@ class RemovalPlanner:
         stuck_inside = [identity for identity in stuck if not self._is_outside(identity)]
         return RemovalPlan(
             bindings=bound,
-            remove=self._due_for_removal(removable, unreachable, decisions.awaited, now),
+            remove=self._due_for_removal(removable, unreachable, decisions, now),
             earlier=self._overdue(self._replaced_since, now),
             leaving=leaving,
             events=removed_events(removed),
@@ -278,7 +280,7 @@ class RemovalPlanner:
         self,
         removable: Sequence[str],
         unreachable: Collection[str],
-        awaited: Mapping[str, Collection[str]],
+        decisions: DecisionInfo,
         now: float,
     ) -> tuple[str, ...]:
         """
@@ -292,7 +294,8 @@ class RemovalPlanner:
         grace periods would not help it.
         """
         staying = set(unreachable).difference(removable)
-        unblocked = (it for it in removable if staying.isdisjoint(awaited.get(it, unreachable)))
+        known = set(removable).difference(decisions.unknown)
+        unblocked = (it for it in known if staying.isdisjoint(decisions.awaited.get(it, unreachable)))
         longest_s = now - min((self._gone_since[identity] for identity in unblocked), default=now)
         required_s = 0.0 if longest_s >= 2 * self.grace_s else self.grace_s
         return tuple(identity for identity in removable if now >= self._gone_since[identity] + required_s)

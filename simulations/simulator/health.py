@@ -74,10 +74,14 @@ class HealthMonitor:
         return self._world.now >= self._calm_since + self.replication_s and not self._find_fault()
 
     def unremoved(self) -> list[Peer]:
-        """Returns the lost identities that at least one running daemon does not list as removed, sorted."""
+        """
+        Returns the lost identities that at least one running daemon does not list as removed, sorted.
+
+        One that has left counts too, because restarted electors store no records while they wait for it.
+        """
         world = self._world
         current = {host.identity for name, host in world.machines.items() if name not in self._state.gone}
-        lost = self._members - current - world.departed
+        lost = self._members - current
         if not lost:
             return []
         names = sorted({peer.name for peer in lost})

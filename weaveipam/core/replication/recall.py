@@ -71,8 +71,11 @@ class Recall:
         self._retry = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s, at=-math.inf)
 
     def restore(self, records: Iterable[Record]) -> None:
-        """Determines whether this identity has completed the fetch. Call it after loading the disk."""
+        """Determines from the stored records whether this identity has already completed the fetch."""
         self._receipts.has_recalled = Recalled(self._local.me) in records
+
+    def distrust_old_keys(self) -> None:
+        """Has an earlier identity's unreplicated keys compared too. Call it before any is reclaimed."""
         if not self._receipts.has_recalled:
             for allocation in filter(is_durable_record, self._local.foreign.all()):
                 self._receipts.distrust(allocation)

@@ -155,14 +155,14 @@ class AddressManager:
             (record for record in other_records if isinstance(record, PendingGrant)), now
         )
         self.leaver.restore(other_records, now)
-        self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
-        steps = [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
         self.replicator.recall.restore(other_records)
-        return steps
+        self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
+        return [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
 
     def serve(self, now: float) -> list[Step]:
         """Starts serving requests, beginning with those that are already waiting."""
         self.readiness.serving = self.local.changes.conditions = True
+        self.replicator.recall.distrust_old_keys()
         # The previous process may have stopped before it told other members about its last allocation; see
         # `forming/rollback.py`.
         if self.local.allocations:

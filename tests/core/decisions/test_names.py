@@ -129,4 +129,6 @@ def test_a_record_with_the_key_of_another_is_dropped_only_if_it_was_released(
 
     kept = orphaned_allocations(records, {V4: Ring.of([run(Range(0, 9), X, generation=1)])}, {X})
 
+    if origin != X.name:
+        first = first._replace(labels=(("weaveipam.io/kept-from", origin),))
     assert kept == ((first, second) if is_kept else (second,))

@@ -484,10 +484,14 @@ def test_an_unsent_release_survives_a_decision_before_the_removal(three: Cluster
 
 
 @pytest.mark.slow
-def test_a_reclaimed_allocation_of_a_snapshot_loses_to_its_successor(three: Cluster) -> None:
+@pytest.mark.parametrize("is_replicated", [True, False])
+@pytest.mark.parametrize("is_removed_first", [True, False])
+def test_a_reclaimed_allocation_of_a_snapshot_loses_to_its_successor(
+    three: Cluster, *, is_replicated: bool, is_removed_first: bool
+) -> None:
     """The new identity has got the old address back from another node before it can read the records."""
     (old,) = three.allocate("c", "", Allocate("vm", durable=True, at=1)).client_addresses
-    three.run(2)
+    three.run(2 if is_replicated else 0)
     snapshot = dict(three.hosts["c"].disk)
     free(three, "c", "vm")
     three.allocate("a", "", Allocate("pod", wants=(Want(family=old.family, within=(old.range,)),)))
@@ -496,7 +500,9 @@ def test_a_reclaimed_allocation_of_a_snapshot_loses_to_its_successor(three: Clus
     three.run(2)
     three.lose(NameRequest, of="c")
     restore(three, "c", snapshot)
-    remove(three, "c", "a")
+    three.run(2)
+    if is_removed_first:
+        remove(three, "c", "a")
     three.lose()
     three.run(5)
 

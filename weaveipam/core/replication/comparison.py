@@ -47,6 +47,7 @@ class Comparison:
         self._config = config
         self._former_peers = config.former_peers
         self._now = now
+        self._unverified = dict.fromkeys(local.allocations.receipts.unverified())
         self._unconfirmed_receipt = Receipt(local.me.incarnation)
         """The receipt for an allocation whose record is not known to be stored by a quorum."""
 
@@ -58,10 +59,9 @@ class Comparison:
         """
         by_place = {record.place: record for record in records or ()}
         allocations = self._local.allocations
-        unverified = allocations.receipts.unverified()
         outdated = [
             allocation
-            for allocation in unverified
+            for allocation in self._unverified
             if not self._survives(
                 allocation, by_place.get(record_place(allocation)), is_known=records is not None
             )
@@ -72,7 +72,7 @@ class Comparison:
         # Handle this node's own records first, and older allocations before newer ones.
         for record, kept in sorted(replicas, key=lambda pair: (pair[0].origin != name, pair[1].since)):
             steps += self._compare(record, kept)
-        for allocation in unverified:
+        for allocation in self._unverified:
             has_stayed = allocations.get(allocation.network, allocation.key) is allocation
             if has_stayed and allocations.receipts.of(allocation) is None:
                 manager = AllocationManager(self._local)
@@ -142,7 +142,7 @@ class Comparison:
                 return self._end_record(record) if is_earlier else []
             if not replica.name:
                 replica = replica._replace(key=self._key_for(replica, record.origin, is_earlier=is_earlier))
-        newest, steps = apply_newest(local, replica, local.foreign.includes, self._now)
+        newest, steps = apply_newest(local, replica, self._is_from_disk, self._now)
         if newest is Newest.BOTH:
             self._ensure_receipt(record)
         if newest is Newest.DISK and is_earlier and not replica.name:
@@ -153,6 +153,10 @@ class Comparison:
         local.receive_allocation(adopted := as_inherited(replica, record.origin or me.name))
         local.allocations.receipts.set(adopted, self._unconfirmed_receipt)
         return [*steps, Persist((Leased(adopted),), (), Durability.HOST)]
+
+    def _is_from_disk(self, allocation: Allocation) -> bool:
+        """Returns whether an earlier identity made an allocation, even if its address was reclaimed."""
+        return allocation in self._unverified or self._local.foreign.includes(allocation)
 
     def _ensure_receipt(self, record: NameRecord) -> None:
         """Notes that the durable allocation at a record's place has that record."""

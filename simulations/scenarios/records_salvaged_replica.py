@@ -41,3 +41,7 @@ def play(stage: SimulatedStage) -> None:
     records.repeat_all()
     records.recover()
     records.release("unreplicated", host)
+    records.recover()
+    # The checker would accept a second allocation that `check` reports, but this one is avoidable.
+    leftovers = records.clients.find(records.clients.by_key["unreplicated"])
+    stage.claim("the released key has left no second allocation", not leftovers)

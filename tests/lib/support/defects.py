@@ -358,7 +358,7 @@ DEFECTS = (
         "leftover-replicas-overlooked",
         "A salvaged elector allocates a key again, although the removal will preserve its old record.",
         Mutation(Recall._leftover_records, "tuple(records)", "()"),
-        caught_by="records",
+        caught_by="records claim",
         seed=1,
         nodes=3,
         scenario="records-salvaged-replica",

@@ -18,7 +18,7 @@ class Kind(NamedTuple):
     area: Area
     severity: Literal["critical", "warning", "info"]
     """
-    `critical` means that clients are not served, or that addresses may be duplicated or lost.
+    `critical` means that clients are not served, ports are exposed, or addresses may be duplicated or lost.
 
     Only an observed failure is `critical`. A failure that is predicted from rules or settings is a `warning`.
     """
@@ -44,6 +44,7 @@ _NAMES = {
         routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
         cni-not-installed service-address-conflict service-address-filtered kube-proxy-rules-flushed
         service-link-dead kube-proxy-down default-route-lost services-not-watched service-address-unanswered
+        masquerade-missing port-filter-missing
     """,
     Kind("network", "warning"): """
         firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip firewall-drops-services conntrack-full

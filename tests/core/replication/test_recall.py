@@ -13,7 +13,7 @@ from weaveipam.core.protocol.records import RecordKey
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released, Want
 from weaveipam.core.protocol.requests.conflicts import GetCheck
-from weaveipam.core.protocol.requests.membership import RemovePeers
+from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, Assigned
 from weaveipam.core.state.name_store import TOMBSTONES_MAX
@@ -59,7 +59,7 @@ def restore(made: Cluster, name: str, disk: dict[RecordKey, bytes]) -> None:
     """Start a daemon on a snapshot, as after `weaveipam restored`."""
     made.hosts[name].disk = dict(disk)
     made.start(name)
-    made._perform(name, made.running(name).end_identity(TakeNewIdentity("restored")))
+    made._perform(name, made.running(name).end_identity(TakeNewIdentity("restored", keeps_names=True)))
 
 
 def remove(made: Cluster, name: str, at: str, survivors: tuple[str, ...] | None = None) -> None:
@@ -338,6 +338,45 @@ def test_a_restored_only_elector_drops_what_its_standby_has_ended(two: Cluster) 
     remove(two, "a", "b", ("a", "b"))
 
     assert held(two, "ab") == {"stays": had}
+
+
+@pytest.mark.slow
+def test_a_new_standby_overrules_the_replicas_in_the_snapshot_of_the_only_elector(two: Cluster) -> None:
+    """The new standby never got the tombstones. Only the elector's key returns, and is reported."""
+    had = {key: give(two, "a", key) for key in ("stays", "released")}
+    give(two, "b", "of-standby")
+    two.run(2)
+    snapshot = dict(two.hosts["a"].disk)
+    free(two, "a", "released")
+    free(two, "b", "of-standby")
+    two.ask("b", Leave(), 30)
+    two.run(30)
+    two.add("c", join="a")
+    two.run(10)
+    restore(two, "a", snapshot)
+    remove(two, "a", "c", ("a", "c"))
+
+    assert held(two, "ac") == had
+    assert ": released." in unconfirmed(two, "a")
+
+
+@pytest.mark.slow
+def test_a_replica_in_the_snapshot_of_the_only_elector_confirms_nothing(two: Cluster) -> None:
+    """The standby was down for the key's whole life, so only the snapshot has its record."""
+    two.crash("b")
+    two.run(10)
+    give(two, "a", "released")
+    two.run(2)
+    snapshot = dict(two.hosts["a"].disk)
+    free(two, "a", "released")
+    two.run(60)
+    two.start("a")
+    two.start("b")
+    two.run(30)
+    restore(two, "a", snapshot)
+    remove(two, "a", "b", ("a", "b"))
+
+    assert ": released." in unconfirmed(two, "a")
 
 
 @pytest.mark.slow

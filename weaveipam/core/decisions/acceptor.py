@@ -510,7 +510,7 @@ class Acceptor:
     @property
     def needs_name_list(self) -> bool:
         """
-        Whether this member stores so many tombstones that a ballot should compact its name records.
+        Whether a ballot should replace this member's records, because tombstones are missing or too many.
 
         The ballot distributes the complete list of names in use, which makes the tombstones unnecessary.
         """

@@ -59,6 +59,10 @@ class Comparison:
         """
         by_place = {record.place: record for record in records or ()}
         allocations = self._local.allocations
+        # A record proves nothing about these, because this very disk may have stored it as an elector.
+        unreplicated = {
+            it for it in self._unverified if not (allocations.receipts.of(it) or Receipt(0)).number
+        }
         outdated = [
             allocation
             for allocation in self._unverified
@@ -74,7 +78,7 @@ class Comparison:
             steps += self._compare(record, kept)
         for allocation in self._unverified:
             has_stayed = allocations.get(allocation.network, allocation.key) is allocation
-            if has_stayed and allocations.receipts.of(allocation) is None:
+            if has_stayed and (allocation in unreplicated or allocations.receipts.of(allocation) is None):
                 manager = AllocationManager(self._local)
                 steps.append(manager.update(allocation, as_unconfirmed(allocation), self._now))
         return steps

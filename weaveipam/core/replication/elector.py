@@ -10,6 +10,7 @@ import math
 from dataclasses import replace
 from random import Random
 
+from ring.ring import Peer
 from weaveipam.core.protocol.decisions import RecordPage, RingRanges
 from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.messages.names import NameReply, NameRequest, RecordQuery
@@ -32,6 +33,7 @@ class Elector:
         self._local = local
         self._rng = rng
         self._replica_set = replica_set
+        self._former_peers: frozenset[Peer] = frozenset()
         self.wake_at = math.inf
         """When to call `needs_list` next, in seconds on the monotonic clock."""
 
@@ -41,6 +43,8 @@ class Elector:
         if not self._local.readiness.voting or not self._replica_set.state.stores_names():
             return [], None
         writes, reply = store.handle(request.entries, request.number + 1)
+        if self._local.me not in self._replica_set.state.electors:
+            self._follow_removals(now)
         if store.needs_list and self.wake_at == math.inf:
             # All electors get the same tombstones, so a random delay lets one of them ask for all.
             self.wake_at = now + LIST_DELAY * settings.member_check_s * self._rng.uniform(0.5, 1.0)
@@ -50,6 +54,19 @@ class Elector:
         if query.digest is not None and query.digest == store.digest(query.spans):
             return writes, replace(reply, agrees=True)
         return writes, replace(reply, page=store.page(query, settings.names_per_page))
+
+    def _follow_removals(self, now: float) -> None:
+        """
+        Makes a standby ask for a list after a removal, because the removed member may be its predecessor.
+
+        The predecessor's tombstones are lost. Only a list can then supersede the released records in a
+        snapshot of the elector.
+        """
+        config = self._replica_set.state.config
+        if config.former_peers != self._former_peers:
+            self._former_peers = config.former_peers
+            self._local.names.required_list = config.number
+            self.wake_at = min(self.wake_at, now + self._local.settings.inquiry_s)
 
     def needs_list(self, now: float) -> bool:
         """Returns whether to ask for a decision now, whose list will replace the accumulated tombstones."""

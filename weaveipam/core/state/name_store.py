@@ -107,6 +107,8 @@ class NameStore:
         """
         The number of the decision whose ballot delivered the last complete list, or 0 if there was none.
         """
+        self.required_list = 0
+        """The lowest decision number whose list makes up for the tombstones that this store has missed."""
         self._garbage: tuple[dict[Place, NameRecord], dict[Place, NameRecord]] = {}, {}
         """The records and the tombstones that `clear` has left on disk for `sweep` to delete."""
         self._index: list[Place] | None = None
@@ -172,7 +174,9 @@ class NameStore:
 
     @property
     def needs_list(self) -> bool:
-        """Whether so many tombstones have accumulated that a decision should replace them with a new list."""
+        """Whether a decision should deliver a new list, because tombstones are missing or too many."""
+        if self._list_number < self.required_list:
+            return True
         return len(self._tombstones) > max(TOMBSTONES_MAX, len(self._records))
 
     def get(self, place: Place) -> NameRecord | None:
@@ -280,7 +284,7 @@ class NameStore:
         if self.size:
             self._garbage = self._records, self._tombstones
         self._records, self._tombstones, self._list_number, self._nameless = {}, {}, 0, set()
-        self._fingerprints = {}
+        self._fingerprints, self.required_list = {}, 0
         return [*writes, *self.sweep(count)]
 
     def sweep(self, count: int | None = None) -> list[Persist]:

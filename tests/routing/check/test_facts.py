@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
 from ipaddress import ip_address
@@ -19,7 +20,7 @@ from weaveipam.routing.check.diagnosis import diagnose, packets
 from weaveipam.routing.check.facts import read_facts
 from weaveipam.routing.check.firewalls import Nftables, read_drops
 from weaveipam.routing.kernel.addresses import SERVICE_METRIC
-from weaveipam.routing.model import Port
+from weaveipam.routing.model import Port, Prefix
 from weaveipam.routing.pods.owners import read
 from weaveipam.routing.services.choice import Choice
 
@@ -121,14 +122,53 @@ CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOU
 )
 def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> None:
     """Each change to a host gives the finding whose kind and words are in `expected`."""
+    assert_finding(change, expected, VIEW.pools[0].prefixes)
+
+
+KUBE_PROXY = """
+    for it in iptables ip6tables; do $it -t nat -N KUBE-SERVICES; $it -t nat -A PREROUTING -j KUBE-SERVICES
+    done
+    iptables -t nat -N KUBE-MARK-MASQ; iptables -t nat -A KUBE-SERVICES ! -s 10.32.0.0/16 -j KUBE-MARK-MASQ
+"""
+NO_FORWARDING = "sysctl -qw net.ipv4.ip_forward=0"
+NOT_FROM_CLIENTS = "sysctl -qw net.ipv4.conf.eth0.forwarding=0"
+ANNOUNCE_V6 = ANNOUNCE.replace("172.30.0.200/32", "fd30::200/128")
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (f"{ANNOUNCE} eth0", ""),
+        (f"{NO_FORWARDING}; {NFT_POD_SOURCES}", ""),
+        (f"{ANNOUNCE} eth0; {NO_FORWARDING}", "forwarding-off: net.ipv4.ip_forward=1"),
+        (f"{ANNOUNCE} eth0; {NOT_FROM_CLIENTS}", "forwarding-off: net.ipv4.conf.eth0.forwarding=1"),
+        (f"{STRICT_IPVS}; {NO_FORWARDING}", "forwarding-off: net.ipv4.ip_forward=1"),
+        (f"{STRICT_IPVS}; {NOT_FROM_CLIENTS}", ""),
+        (f"{ANNOUNCE_V6} eth0", "forwarding-off: net.ipv6.conf.all.forwarding=1"),
+        (f"{ANNOUNCE_V6} eth0; sysctl -qw net.ipv6.conf.all.forwarding=1; {NO_FORWARDING}", ""),
+        (NFT_CLOSED, f"firewall-drops-services: {NFT_OPEN}"),
+        (CLOSED, f"firewall-drops-services: {OPEN_FORWARD}"),
+        (f"{NFT_CLOSED}; {NFT_OPEN}", ""),
+        (f"{NFT_CLOSED}; {NFT_INSERT} ip daddr 10.32.7.0/24 accept", ""),
+        (f"{CLOSED}; iptables -A FORWARD -o cali+ -j ACCEPT", ""),
+        (f"{NFT_CLOSED}; {NO_FORWARDING}; iptables -t nat -F", ""),
+        (f"{NFT_CLOSED}; {NO_FORWARDING}; ip link add cilium_host type veth", ""),
+    ],
+)
+def test_forwarding_beside_another_pod_network(change: str, expected: str) -> None:
+    """A node must forward the clients of its Services, unless they may bypass kube-proxy."""
+    assert_finding(KUBE_PROXY + change, expected, ())
+
+
+def assert_finding(change: str, expected: str, prefixes: Sequence[Prefix]) -> None:
+    """Changes a healthy host that routes `prefixes`, and compares its findings with `expected`."""
     if not (shutil.which("iptables") and shutil.which("nft")):
         pytest.skip("not installed: iptables or nft")
 
     def findings() -> list[tuple[str, str]]:
         subprocess.run(["sh", "-ec", HEALTHY + change.replace(CLIENTS, OFFICE)], check=True)
-        facts = read_facts(
-            RoutesConfig(), VIEW, VIEW.pools[0].prefixes, 1450, {WEB.address: WEB, FAR.address: FAR}
-        )
+        choices = WEB, FAR, WEB._replace(address=ip_address("fd30::200"))
+        facts = read_facts(RoutesConfig(), VIEW, prefixes, 1450, {it.address: it for it in choices})
         facts = replace(facts, drops=read_drops(Nftables(), packets(facts), force_reload=True))
         return [(report.event, str(report.fields)) for report in diagnose(facts)]
 

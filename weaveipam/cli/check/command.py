@@ -39,6 +39,7 @@ AUDIT_WAIT_S = 300.0
 """How many seconds the daemon may take to list the pods and allocations of a large cluster."""
 DUPLICATES_MAX = 100
 """The maximum number of duplicate IPs that `check --all` reports."""
+_NO_PROBES = "none: probes need weaveipam's pod network on at least two nodes"
 
 
 @common(
@@ -103,9 +104,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         documents = [problem.document() for problem in with_silent_reports(problems, response)]
     if network:
         probed = network_document(response)
-        facts["times"] = (
-            "small / large packets" if probed["probes"] else "none: fewer than two nodes run weaveipam routes"
-        )
+        facts["times"] = "small / large packets" if probed["probes"] else _NO_PROBES
         emit({**probed, "problems": documents}, *probe_tables(probed), *tables, facts=facts)
     else:
         emit(documents, *tables, facts=facts)

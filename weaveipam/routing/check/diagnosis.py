@@ -48,6 +48,11 @@ _PREFIXES_MAX = 8
 """The most pool prefixes for which pod-to-pod packets are traced. The largest prefixes are chosen."""
 NODES_MAX = 3
 """The most nodes whose packets are traced through the firewalls."""
+_ENABLE_FORWARDING = {
+    4: ": sysctl -w net.ipv4.ip_forward=1",
+    6: ", after you have set accept_ra=2 on each device that relies on router advertisements: "
+    "sysctl -w net.ipv6.conf.all.forwarding=1",
+}
 _CONNTRACK_FULL_RATIO = 0.95
 """
 The fraction of its capacity at which the conntrack table counts as full.
@@ -112,7 +117,13 @@ class Facts:
     uses_borrowed_addresses: bool = False
     """Whether local pods use IPv4 addresses that other nodes own."""
     non_forwarding_devices: Collection[str] = ()
-    """The devices on these paths that have IPv4 forwarding disabled, although the host has it enabled."""
+    """The devices of these paths and of Services without IPv4 forwarding, although the host has it."""
+    other_pods: Mapping[int, Sequence[Prefix]] = field(default_factory=dict)
+    """
+    The IP versions in which the kernel must forward clients to another pod network, with its CIDR if known.
+    """
+    non_forwarding_versions: Collection[int] = ()
+    """The versions in `other_pods` for which the host has forwarding disabled."""
     strict: Collection[str] = ()
     """The devices on these paths that have a strict reverse path filter."""
     rp_filter_remedies: Mapping[str, int] = field(default_factory=dict)
@@ -220,14 +231,11 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
         return
     insiders = _insiders(facts) if facts.announced else None
     for address, device in facts.announced.items():
-        yield [
-            Packet(
-                "forward", client, prefix[-1], "tcp", _POD_PORT, device, _POD, is_dnat=True, insiders=insiders
-            )
-            for client in (address, FAR_CLIENTS[address.version])
-            for prefix in largest
-            if prefix.version == address.version
-        ]
+        packet = Packet("forward", address, address, "tcp", 0, device, _POD, is_dnat=True, insiders=insiders)
+        to_pods = [packet._replace(destination=it[-1]) for it in largest if it.version == address.version]
+        if address.version in facts.other_pods:
+            to_pods.append(packet._replace(is_to_any_pod=True))
+        yield [*to_pods, *(it._replace(source=FAR_CLIENTS[address.version]) for it in to_pods)]
 
 
 def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
@@ -244,7 +252,8 @@ def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 
 def _insiders(facts: Facts) -> frozenset[Prefix]:
-    return frozenset((*facts.prefixes, *(ip_network(node.packed) for node in facts.nodes)))
+    nodes = (ip_network(node.packed) for node in facts.nodes)
+    return frozenset(facts.prefixes).union(nodes, *facts.other_pods.values())
 
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:
@@ -275,6 +284,12 @@ def _gossip_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 
 def _check_forwarding(facts: Facts) -> Iterator[Report]:
+    for version in facts.non_forwarding_versions:
+        why = (
+            f"IPv{version} forwarding is off, so the clients of the Services that this node announces do not "
+            f"reach pods. Turn it on, also in /etc/sysctl.d{_ENABLE_FORWARDING[version]}"
+        )
+        yield Report.warning("forwarding-off", why=why)
     for device in sorted(facts.non_forwarding_devices):
         why = (
             f"the kernel does not forward packets from the device {device}. Turn it on, also in "

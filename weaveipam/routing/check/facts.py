@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv4Network, IPv6Address
+from dataclasses import replace
+from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
 
 from ring.address import Family
@@ -14,6 +15,7 @@ from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, Pat
 from weaveipam.routing.kernel.addresses import AddressEntry, read_addresses
 from weaveipam.routing.kernel.links import read_link
 from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.proxy_rules import has_rules, read_detector
 from weaveipam.routing.kernel.routes import RouteLookup, look_up, next_hops
 from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
 from weaveipam.routing.model import IPVS_DEVICE, Address, Device, Prefix, View
@@ -24,6 +26,8 @@ PATHS_MAX = 16
 PORTS_MAX = 64
 """The most Service ports whose packets are traced through the firewalls."""
 _COUNTERS = Path("/proc/thread-self/net/netstat")
+_EBPF_DEVICES = frozenset({"cilium_host", "bpfin.cali"})
+"""The devices of Cilium and of Calico's eBPF mode, which can bypass both kube-proxy and IP forwarding."""
 _ARP_BY_DEVICE = (1, 2, 8)
 """The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
 
@@ -60,8 +64,7 @@ def read_facts(
     samples = {(device, address.version): (address, device) for address, device in held.items()}
     remote = [path for path in paths if path.node is not None and isinstance(path.address, IPv4Address)]
     devices = {path.to_address.device.name for path in remote} - {""}
-    forwards = read_sysctl("ip_forward") == 1 and any(isinstance(prefix, IPv4Network) for prefix in prefixes)
-    return Facts(
+    facts = Facts(
         own=own_address,
         has_own_address=has_own_address,
         port=config.port,
@@ -72,9 +75,6 @@ def read_facts(
         uses_borrowed_addresses=any(
             piece.member == view.name and piece.family is Family.V4 for piece in view.lent
         ),
-        non_forwarding_devices=[
-            name for name in devices if forwards and read_sysctl(f"conf/{name}/forwarding") == 0
-        ],
         strict=[name for name in devices if _is_strict(name)],
         rp_filter_remedies=rp_filter_remedies,
         announced=dict(samples.values()),
@@ -86,6 +86,46 @@ def read_facts(
         nodes=set(filter(None, view.nodes.values())),
         peers=peers,
     )
+    return _add_forwarding(facts, devices, choices)
+
+
+def _add_forwarding(facts: Facts, to_pods: set[str], choices: Mapping[Address, Choice]) -> Facts:
+    """Returns the facts with those about IP forwarding. `to_pods` are the devices that lead to IPv4 pods."""
+    own_versions = {prefix.version for prefix in facts.prefixes}
+    other_pods = _other_pod_networks({address.version for address in facts.announced} - own_versions)
+    blocked = {
+        address: device.name
+        for address, device in facts.announced.items()
+        if address.version in {*own_versions, *other_pods} and not _forwards(address.version, device.name)
+    }
+    # IPVS forwards only the replies, and the clients of a `remote` address can arrive on any device.
+    to_clients = {
+        name
+        for address, name in blocked.items()
+        if isinstance(address, IPv4Address) and not facts.ipvs_ports and choices[address].mode != "remote"
+    }
+    devices = [name for name in to_pods | to_clients if _forwards(4, "all") and not _forwards(4, name)]
+    # For its own pod network, this process enables the host's forwarding itself.
+    versions = {it.version for it in blocked if not _forwards(it.version, "all")} - own_versions
+    return replace(
+        facts, other_pods=other_pods, non_forwarding_devices=devices, non_forwarding_versions=versions
+    )
+
+
+def _other_pod_networks(versions: Iterable[int]) -> dict[int, list[Prefix]]:
+    """Returns `Facts.other_pods`, for those of the IP versions in which kube-proxy handles the clients."""
+    if not _EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex()):
+        return {}
+    detectors = {version: read_detector(version) for version in versions if has_rules(version)}
+    return {version: [it] if isinstance(it, Prefix) else [] for version, it in detectors.items()}
+
+
+def _forwards(version: int, device: str) -> bool:
+    """Returns whether the kernel forwards packets that arrive on a device. `all` is the host's setting."""
+    if version == Family.V4:
+        return read_sysctl(f"conf/{device}/forwarding") != 0
+    is_forced = read_sysctl(f"conf/{device}/force_forwarding", "ipv6") == 1  # since Linux 6.17
+    return is_forced or read_sysctl("conf/all/forwarding", "ipv6") != 0
 
 
 def _peer_routes(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:

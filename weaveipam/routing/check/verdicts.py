@@ -47,6 +47,8 @@ class Packet(NamedTuple):
     """Whether kube-proxy has rewritten the destination. The packet's `port` and mark are then unknown."""
     insiders: frozenset[Prefix] | None = None
     """If set, the packet stands for those of all clients outside these networks of pods and nodes."""
+    is_to_any_pod: bool = False
+    """Whether `destination` and `outgoing` are unknown, because another program provides the pod network."""
 
 
 class _ChainResult(NamedTuple):
@@ -137,16 +139,17 @@ def _known_bytes(packet: Packet) -> Known:
         rules.IP_PROTOCOL: protocol,
         rules.NEXT_HEADER[version]: protocol,
         rules.SOURCE[version]: packet.source.packed,
-        rules.DESTINATION[version]: packet.destination.packed,
         rules.SOURCE_PORT: packet.source_port.to_bytes(2),
         rules.IN_INDEX: rules.word(packet.incoming.number),
-        rules.OUT_INDEX: rules.word(packet.outgoing.number),
         rules.IN_NAME: os.fsencode(packet.incoming.name),
-        rules.OUT_NAME: os.fsencode(packet.outgoing.name),
         rules.IS_LOCAL: bytes([packet.hook == "input"]),
         rules.CT_STATE: rules.word(rules.CT_NEW),
         rules.CT_STATUS: rules.word(rules.IPS_DST_NAT if packet.is_dnat else 0),
     }
+    if not packet.is_to_any_pod:
+        values[rules.DESTINATION[version]] = packet.destination.packed
+        values[rules.OUT_INDEX] = rules.word(packet.outgoing.number)
+        values[rules.OUT_NAME] = os.fsencode(packet.outgoing.name)
     if not packet.is_dnat:
         values[rules.DESTINATION_PORT] = packet.port.to_bytes(2)
     return rules.known_bytes(values)

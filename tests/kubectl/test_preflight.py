@@ -209,6 +209,11 @@ CLUSTERS = {
         ("pod-network", 0),
         ["ranges={10.8.0.0/16}", "distribution=talos", "nftables"],
     ),
+    "rocky-10": (
+        [node("Rocky Linux 10.1 (Red Quartz)")],
+        ("pod-network", 0),
+        ["kernel-modules-extra"],
+    ),
     "microk8s": (
         [node(labels={"microk8s.io/cluster": "true"})],
         ("pod-network", 4),
@@ -271,6 +276,7 @@ def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
     command, report = user.preflight(features, status)
 
     assert [] == [part for part in parts if part not in report + command], report + command
+    assert ("kernel-modules-extra" in report) == (name == "rocky-10")
     assert ("pod-network" in features) == ("pool" in config_in(user.render(command)))
 
 

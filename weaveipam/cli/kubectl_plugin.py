@@ -336,6 +336,10 @@ NO_STRICT_ARP = (
     "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
     "restart kube-proxy."
 )
+INSTALL_MODULES = (
+    "weaveipam needs the kernel modules nft_compat and xt_*. On RHEL, Rocky Linux and AlmaLinux 10, install "
+    "them with `dnf install kernel-modules-extra-$(uname -r)`"
+)
 NO_POD_CIDR = (
     "kube-proxy has no pod CIDR, so pods reach the external address of a Service with "
     "externalTrafficPolicy: Local only from nodes that have one of its endpoints."
@@ -501,6 +505,13 @@ class Cluster:
     def excluded_nodes(self) -> list[Object]:
         """The Nodes whose label keeps them from announcing Services."""
         return [node for node in self.nodes if EXCLUDED in node["metadata"].get("labels", {})]
+
+    @cached_property
+    def enterprise_linux_10_nodes(self) -> list[str]:
+        """The names of the Nodes that run RHEL 10 or a rebuild, except CoreOS, which has fixed packages."""
+        pattern = r"(Red Hat Enterprise Linux|Rocky Linux|AlmaLinux|CentOS Stream) 10\b"
+        nodes = (node for node in self.nodes if re.match(pattern, node["status"]["nodeInfo"]["osImage"]))
+        return [node["metadata"]["name"] for node in nodes]
 
     @cached_property
     def distribution(self) -> str:
@@ -903,6 +914,17 @@ def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
         )
 
 
+def _warn_about_modules(cluster: Cluster, plan: Plan) -> None:
+    if names := cluster.enterprise_linux_10_nodes:
+        effect = "the hosts' ports can be open on Service addresses"
+        if "pod-network" in plan.features:
+            effect = "pods reach nothing outside the cluster"
+        plan.notes.append(
+            f"Nodes such as {names[0]} run a system whose cloud images lack the modules of iptables, without "
+            f"which {effect}. {INSTALL_MODULES}."
+        )
+
+
 def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
     if not (proxy := cluster.proxy) or not plan.has_command:
         return
@@ -987,6 +1009,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_choose_pod_cidrs, {"pod-network"}),
     (_avoid_overlaps, {"pod-network"}),
     (_prepare_distribution, {"pod-network"}),
+    (_warn_about_modules, {"pod-network", "services"}),
     (_find_proxy, {"pod-network", "services"}),
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),

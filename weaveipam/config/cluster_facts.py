@@ -15,6 +15,10 @@ NO_STRICT_ARP = (
     "Services, and connections break when a client switches nodes. Set ipvs.strictARP to true and "
     "restart kube-proxy."
 )
+INSTALL_MODULES = (
+    "weaveipam needs the kernel modules nft_compat and xt_*. On RHEL, Rocky Linux and AlmaLinux 10, install "
+    "them with `dnf install kernel-modules-extra-$(uname -r)`"
+)
 NO_POD_CIDR = (
     "kube-proxy has no pod CIDR, so pods reach the external address of a Service with "
     "externalTrafficPolicy: Local only from nodes that have one of its endpoints."

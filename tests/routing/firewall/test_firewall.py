@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import re
 import shutil
 import socket
@@ -16,11 +17,13 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from simulations.testbeds.waiting import wait_until
+from weaveipam.core.protocol.finding_kinds import KINDS
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.firewall.masquerade import masquerade_chain
 from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs, remove_rules
 from weaveipam.routing.kernel.iptables import VARIANTS, Iptables, of_host
+from weaveipam.routing.model import Port
 from weaveipam.system.log import PlainLog
 
 pytestmark = [
@@ -63,6 +66,38 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
 
     within(host, change)
     assert {json.loads(line)["event"] for line in out.getvalue().splitlines()} == {"firewall-changed"}
+
+
+@pytest.mark.parametrize(
+    ("error", "critical"),
+    [
+        ("Extension mark revision 0 not supported, missing kernel module?", ["outside", "gossip", "SSH"]),
+        ("Another app is currently holding the xtables lock. Stopped waiting after 5s.", []),
+    ],
+)
+def test_rejected_rules_are_critical(
+    host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: str, critical: list[str]
+) -> None:
+    """Each effect of missing modules is reported until they are installed, but a busy iptables only warns."""
+    restore = tmp_path / "iptables-nft-restore"
+    restore.write_text(f"#!/bin/sh\necho '{error}' >&2; exit 4\n")
+    restore.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    log = PlainLog("json", Level.INFO, io.StringIO())
+    firewall = Firewall(masquerade=True, forward_accept=True, log=log)
+    inputs = FirewallInputs(PODS[:1], closed=[Port("tcp", 6783)], services={ip_address("192.0.2.200"): []})
+
+    within(host, lambda: firewall.reconcile(inputs))
+
+    findings = findings_of(log.standing())
+    assert {True} == {error in it.detail for it in findings}
+    details = [it.detail for it in findings if KINDS[it.kind].severity == "critical"]
+    for effect, detail in zip(critical, details, strict=True):
+        assert effect in detail
+        assert "kernel-modules-extra" in detail
+    restore.unlink()
+    within(host, lambda: firewall.reconcile(inputs))
+    assert [] == findings_of(log.standing())
 
 
 def test_a_move_without_its_rule_is_no_finding(host: str) -> None:

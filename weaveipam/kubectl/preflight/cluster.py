@@ -80,6 +80,13 @@ class Cluster:
         return [node for node in self.nodes if EXCLUDED in node["metadata"].get("labels", {})]
 
     @cached_property
+    def enterprise_linux_10_nodes(self) -> list[str]:
+        """The names of the Nodes that run RHEL 10 or a rebuild, except CoreOS, which has fixed packages."""
+        pattern = r"(Red Hat Enterprise Linux|Rocky Linux|AlmaLinux|CentOS Stream) 10\b"
+        nodes = (node for node in self.nodes if re.match(pattern, node["status"]["nodeInfo"]["osImage"]))
+        return [node["metadata"]["name"] for node in nodes]
+
+    @cached_property
     def distribution(self) -> str:
         """`kubeadm`, or a name that the chart accepts as its `distribution`."""
         marks = {mark for node in self.nodes for mark in _marks(node)}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from weaveipam.config.cluster_facts import NO_POD_CIDR, NO_STRICT_ARP, how_to_configure_proxy
+from weaveipam.config.cluster_facts import INSTALL_MODULES, NO_POD_CIDR, NO_STRICT_ARP, how_to_configure_proxy
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
 from weaveipam.kubectl.preflight.reader import is_true
@@ -142,6 +142,17 @@ def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
         )
 
 
+def _warn_about_modules(cluster: Cluster, plan: Plan) -> None:
+    if names := cluster.enterprise_linux_10_nodes:
+        effect = "the hosts' ports can be open on Service addresses"
+        if "pod-network" in plan.features:
+            effect = "pods reach nothing outside the cluster"
+        plan.notes.append(
+            f"Nodes such as {names[0]} run a system whose cloud images lack the modules of iptables, without "
+            f"which {effect}. {INSTALL_MODULES}."
+        )
+
+
 def _match_proxy_to_pods(cluster: Cluster, plan: Plan) -> None:
     if not (proxy := cluster.proxy) or not plan.has_command:
         return
@@ -226,6 +237,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_choose_pod_cidrs, {"pod-network"}),
     (_avoid_overlaps, {"pod-network"}),
     (_prepare_distribution, {"pod-network"}),
+    (_warn_about_modules, {"pod-network", "services"}),
     (_find_proxy, {"pod-network", "services"}),
     (_match_proxy_to_pods, {"pod-network", "services"}),
     (_require_strict_arp, {"services"}),

@@ -15,14 +15,18 @@ from contextlib import suppress
 from types import MappingProxyType
 from typing import NamedTuple
 
+from weaveipam.config.cluster_facts import INSTALL_MODULES
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.firewall.chains import (
     FROM_NODE,
     HOST_PORTS,
     MASQUERADE,
     MOVED,
+    OTHER_NODES,
     PARENTS,
     SERVICE_TREES,
+    SERVICES,
+    THIS_NODE,
     Chain,
     Pods,
     host_ports_chain,
@@ -34,7 +38,15 @@ from weaveipam.routing.firewall.chains import (
 from weaveipam.routing.firewall.masquerade import forward_chain, from_node_chain, masquerade_chain
 from weaveipam.routing.firewall.rule_tree import Tree, parse_tree, tree_changes
 from weaveipam.routing.firewall.stale_flows import reset_flows_from_node, reset_flows_from_pods
-from weaveipam.routing.kernel.iptables import PROGRAMS, Iptables, IptablesError, has_ipv6, in_use, of_host
+from weaveipam.routing.kernel.iptables import (
+    PROGRAMS,
+    Iptables,
+    IptablesBusyError,
+    IptablesError,
+    has_ipv6,
+    in_use,
+    of_host,
+)
 from weaveipam.routing.kernel.nft_netlink import generation
 from weaveipam.routing.model import Address, Port, Prefix, ServicePorts
 from weaveipam.system.log import PlainLog
@@ -65,6 +77,13 @@ class FirewallInputs(NamedTuple):
     """The host's own addresses."""
     unserved: Collection[Address] = ()
     """The addresses whose packets must be dropped unless kube-proxy has translated them."""
+
+
+class _Failure(NamedTuple):
+    """What it means that a chain cannot be installed."""
+
+    event: str
+    why: str
 
 
 class Firewall:
@@ -121,24 +140,20 @@ class Firewall:
             for name in PARENTS
             if (inputs.services is not None if name in {*SERVICE_TREES, HOST_PORTS} else inputs.prefixes)
         }
-        errors, handover_warning = [], None
+        failures: dict[_Failure, Report] = {}
         for version in PROGRAMS:
             chains = self._desired_chains(version, inputs)
             for chain in chains:
                 try:
                     self._ensure_chain(chain, inputs, checks_tree=checks_trees)
                 except (OSError, IptablesError) as error:
-                    if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
-                        why = f"{error}. The kernel needs the modules xt_TEE and xt_hl"
-                        handover_warning = Report.warning("connections-not-passed", why=why)
-                    else:
-                        errors.append(str(error))
+                    failure = _classify_failure(chain, inputs, error)
+                    why = f"{failure.why}. The error for IPv{version} was: {error}"
+                    failures.setdefault(failure, Report.warning(failure.event, why=why))
             self._remove_unwanted(version, decidable.difference(chain.name for chain in chains))
-        report = Report.warning("firewall-incomplete", why="; ".join(dict.fromkeys(errors)))
-        self._log.update("firewall", report if errors else None)
-        self._log.update("moved", handover_warning)
+        self._log.update_all("firewall", {failure.why: report for failure, report in failures.items()})
         has_generation = self._iptables == Iptables("nft") and current[1] is not None
-        is_complete = checks_trees and not (errors or handover_warning)
+        is_complete = checks_trees and not failures
         self._last_applied = current if has_generation and is_complete else None
 
     def _masqueraded(self, version: int, inputs: FirewallInputs) -> dict[Prefix, bool]:
@@ -211,6 +226,22 @@ class Firewall:
                     )
         others = {entry for entry in self._known_absent if entry[0] != version}
         self._known_absent = others.union((version, name) for name in names)
+
+
+def _classify_failure(chain: Chain, inputs: FirewallInputs, error: Exception) -> _Failure:
+    if chain.name == MOVED:  # this causes no outage, and some kernels lack the module
+        return _Failure("connections-not-passed", "the kernel needs the modules xt_TEE and xt_hl")
+    if isinstance(error, OSError | IptablesBusyError):
+        return _Failure("firewall-incomplete", "the iptables rules cannot be updated at the moment")
+    has_pool = any(prefix.version == chain.version for prefix in inputs.prefixes)
+    event, effect = "firewall-incomplete", "the firewall is incomplete"
+    if chain.name == MASQUERADE:
+        event, effect = "masquerade-missing", "pods on this node reach nothing outside the cluster"
+    elif chain.name == SERVICES:
+        event, effect = "port-filter-missing", "the host's ports, such as SSH, are open on Service addresses"
+    elif chain.name in {THIS_NODE, OTHER_NODES} and has_pool:
+        event, effect = "port-filter-missing", "pods on this node can reach the gossip and tunnel ports"
+    return _Failure(event, f"{effect}, because iptables rules cannot be installed. {INSTALL_MODULES}")
 
 
 def remove_rules() -> list[str]:

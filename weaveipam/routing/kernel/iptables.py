@@ -28,12 +28,18 @@ _LEGACY_TABLES: Mapping[int, str] = {
     6: "/proc/thread-self/net/ip6_tables_names",
 }
 """The files that list the legacy tables in use. Running the legacy binaries would load kernel modules."""
+_BUSY = re.compile("holding the xtables lock|temporarily unavailable")
+"""Matches the errors of concurrent changes, which share their exit status with a missing kernel module."""
 _LOCK_WAIT_S = 5
 _TIMEOUT_S = 30.0
 
 
 class IptablesError(Exception):
     """An iptables binary is missing or has failed. The message contains its name and its error output."""
+
+
+class IptablesBusyError(IptablesError):
+    """An iptables binary has timed out, usually because of another program, so a retry may succeed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +74,8 @@ class Iptables:
         """
         result = self._execute(version, "-restore", ["--noflush", "-w", str(_LOCK_WAIT_S)], text)
         if result.returncode != 0:
-            raise IptablesError(f"{result.args[0]}: {' '.join(result.stderr.split())}")
+            kind = IptablesBusyError if _BUSY.search(result.stderr) else IptablesError
+            raise kind(f"{result.args[0]}: {' '.join(result.stderr.split())}")
 
     def _execute(
         self, version: int, suffix: str, arguments: Sequence[str], text: str
@@ -88,7 +95,7 @@ class Iptables:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            raise IptablesError(f"{name} did not finish within {_TIMEOUT_S:g} s") from None
+            raise IptablesBusyError(f"{name} did not finish within {_TIMEOUT_S:g} s") from None
 
 
 def installed() -> list[Iptables]:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import io
 
+from weaveipam.core.protocol.findings import FINDINGS_MAX, Problem
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.routing.check.findings import PER_KIND_MAX, Finding, findings_of
+from weaveipam.routing.check.findings import findings_of
 from weaveipam.system.log import PlainLog
 
 
@@ -18,7 +19,7 @@ def test_a_finding_lasts_as_long_as_its_report() -> None:
 
     log.update("forwarding", None)
     log.update_all("pool", {"b": Report.error("pool-overlaps", pool="b", why="move it")})
-    assert [Finding("pool-overlaps", "pool b: move it", "b")] == findings_of(log.standing())
+    assert [Problem("pool-overlaps", "pool b: move it", "b")] == findings_of(log.standing())
 
 
 def test_reports_without_an_outage_are_no_findings() -> None:
@@ -26,7 +27,7 @@ def test_reports_without_an_outage_are_no_findings() -> None:
     harmless = [Report.info("cni-installed"), Report.warning("cni-not-installed", why="kept")]
 
     assert [] == findings_of(harmless)
-    assert [Finding("cni-not-installed", "full")] == findings_of(
+    assert [Problem("cni-not-installed", "full")] == findings_of(
         [Report.error("cni-not-installed", why="full")]
     )
 
@@ -38,6 +39,6 @@ def test_findings_are_few_and_short() -> None:
 
     *some, last = findings_of([nodes, *addresses])
 
-    assert (len(some), "95 more" in some[-1].detail) == (PER_KIND_MAX, True)
+    assert (len(some), "95 more" in some[-1].detail) == (FINDINGS_MAX, True)
     assert last.detail.endswith("10.0.0.1 ...: set the mode")
     assert len(last.detail) < 200

@@ -9,8 +9,9 @@ the cause and the command that fixes it. This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
+from dataclasses import replace
 
+from weaveipam.core.protocol.findings import FINDINGS_MAX, Problem
 from weaveipam.core.protocol.reports import Level, Report
 
 HARMLESS = frozenset(
@@ -25,25 +26,12 @@ HARMLESS = frozenset(
     }
 )
 """Events whose warnings do not indicate an outage. They become findings only if they are logged as errors."""
-PER_KIND_MAX = 5
-"""The most findings of one kind. Findings are sent to other daemons, so they must fit into a packet."""
 _VALUE_CHARACTERS_MAX = 120
 _DETAIL_CHARACTERS_MAX = 1300
 """Enough for the longest remedy, which opens firewalld for an IPv6 pool."""
 
 
-class Finding(NamedTuple):
-    """A problem with this node's network."""
-
-    kind: str
-    """The name of the event."""
-    detail: str
-    """The cause and the remedy."""
-    subject: str = ""
-    """The address or pool that the event refers to, if any."""
-
-
-def findings_of(standing: Iterable[Report]) -> list[Finding]:
+def findings_of(standing: Iterable[Report]) -> list[Problem]:
     """Returns the sorted findings for `standing`, the reports of problems that are still unresolved."""
     details: dict[str, dict[str, str]] = {}
     for report in standing:
@@ -53,10 +41,10 @@ def findings_of(standing: Iterable[Report]) -> list[Finding]:
             details.setdefault(report.event, {})[_detail(report)] = subject
     findings = []
     for kind, texts in sorted(details.items()):
-        findings += [Finding(kind, *entry) for entry in sorted(texts.items())[:PER_KIND_MAX]]
-        if (omitted := len(texts) - PER_KIND_MAX) > 0:
+        findings += [Problem(kind, *entry) for entry in sorted(texts.items())[:FINDINGS_MAX]]
+        if (omitted := len(texts) - FINDINGS_MAX) > 0:
             more = f". The log of weaveipam routes has {omitted} more like this"
-            findings[-1] = findings[-1]._replace(detail=findings[-1].detail + more)
+            findings[-1] = replace(findings[-1], detail=findings[-1].detail + more)
     return findings
 
 

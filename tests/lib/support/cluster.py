@@ -116,6 +116,7 @@ class Cluster:
         self._queue: list[tuple[float, int, str, bytes, Endpoint]] = []
         self._count = 0
         self._starts = 0
+        self._wake_at: dict[str, float] = {}
         self._changed: set[str] = set()
         """The names of hosts whose next wake-up may have changed."""
 
@@ -245,10 +246,15 @@ class Cluster:
 
     def run(self, seconds: float, stop: Callable[[], bool] = lambda: False) -> None:
         """Let virtual time pass. It stops early after the first input that makes `stop` true."""
+        self._changed = set(self.hosts)  # tests may have changed hosts directly
+        self._wake_at = {}
+        self.resume(seconds, stop)
+
+    def resume(self, seconds: float, stop: Callable[[], bool]) -> None:
+        """Like `run`, but faster. Since the last `run`, only requests may have changed the hosts."""
         until = self.now + seconds
         wakes: Counter[tuple[str, float]] = Counter()
-        self._changed = set(self.hosts)  # tests may have changed hosts directly
-        wake_at: dict[str, float] = {}
+        wake_at = self._wake_at
         while not stop():
             for name in self._changed:
                 host = self.hosts.get(name)

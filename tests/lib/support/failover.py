@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import itertools
 import json
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Any
@@ -229,6 +230,7 @@ class Segment:
         until = self.cluster.now + seconds
         hosts = [host for name, host in self.hosts.items() if name not in self.stalled]
         services = dict(self.endpoints), dict(self.changed), self.mode
+        advance: Callable[..., None] = self.cluster.run
         while (now := self.cluster.now) < until:
             for host in self.hosts.values():
                 host.expire(now)
@@ -238,7 +240,8 @@ class Segment:
                 host.run(now)
             due = [until, *(host.wake_at for host in hosts)]
             due += (min(daemon.elect_at, daemon.check_at) for daemon in self._running.values())
-            self.cluster.run(max(0, min(due) - now) + 1e-9, self._has_news)
+            advance(max(0, min(due) - now) + 1e-9, self._has_news)
+            advance = self.cluster.resume
             self.cluster.sent.clear()
 
     def send(self, name: str, packet: Probe | Announce) -> None:

@@ -14,7 +14,7 @@ from cni.codes import CniError, Code
 from cni.environ import parse_environment
 from cni.framing import Call
 from cni.whereabouts import apply_defaults
-from weaveipam.daemon.refusals import RefusalTracker, Rejection, describe_target
+from weaveipam.daemon.check.refusals import RefusalTracker, Rejection, describe_target
 
 
 def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> None:

@@ -21,7 +21,7 @@ from cni.plugin import Plugin
 from cni.result import format_error
 from cni.spool import LogSink, Spool
 from weaveipam.core.protocol.effects import Report
-from weaveipam.daemon.refusals import RefusalTracker
+from weaveipam.daemon.check.refusals import RefusalTracker
 from weaveipam.daemon.transport.sockets import listen_unix, unlink_unix
 
 BACKLOG = 512

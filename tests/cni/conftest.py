@@ -42,7 +42,7 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.daemon.refusals import RefusalTracker
+from weaveipam.daemon.check.refusals import RefusalTracker
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -7,7 +7,7 @@ import json
 from cni.codes import CniError, Code
 from cni.framing import Call
 from cni.outcomes import record_add
-from weaveipam.daemon.refusals import RefusalTracker
+from weaveipam.daemon.check.refusals import RefusalTracker
 
 CONFIG = {"cniVersion": "1.0.0", "name": "lan", "ipam": {"type": "weaveipam", "pools": ["blue"]}}
 

@@ -18,7 +18,7 @@ from cni.spool import Spool
 from simulations.testbeds.waiting import async_wait_until
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
-from weaveipam.daemon.refusals import RefusalTracker
+from weaveipam.daemon.check.refusals import RefusalTracker
 from weaveipam.errors import ConfigError
 
 MakeCall = Callable[..., Call]

@@ -15,7 +15,7 @@ from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
 from weaveipam.controller import network_policies
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.enforcement import policy_findings
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import DAEMON_SETS, EVENTS, NODES, Client

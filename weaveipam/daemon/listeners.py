@@ -21,7 +21,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
-from weaveipam.daemon.findings import Audit, Find, FindRestarting
+from weaveipam.daemon.check.cluster import Audit, Find, FindRestarting
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW, PollAnnouncements, Preview
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES

@@ -43,6 +43,7 @@ from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside
+from weaveipam.daemon.check.network import Inspector
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage_collector import short_collections
@@ -57,7 +58,6 @@ from weaveipam.daemon.listeners import ApiSources, open_listeners
 from weaveipam.daemon.liveness import SocketWatch, feed_watchdog
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, collect_counters
-from weaveipam.daemon.network_check import Inspector
 from weaveipam.daemon.paging import ask_in_pages
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.previous_cluster.guard import Guard

@@ -28,11 +28,11 @@ from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.requests.pools import PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
+from weaveipam.daemon.check.refusals import RefusalTracker
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.http.controller_report import ControllerReport
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.paging import in_chunks
-from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.daemon.transport.transport import Transport
 
 CONTENT_TYPE = CONTENT_TYPE_LATEST

@@ -17,7 +17,7 @@ from support.plugin_user import plugin_user
 from support.releases import RELEASE_0_5, check_out, controller_of
 from weaveipam.controller.services.service import ADDRESSES, RE_EVALUATE, REQUEST_RECORD, SHARING
 from weaveipam.controller.services.settings import GROUPS
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.services import read_problems
 from weaveipam.kube.client import EVENTS, Client, Object
 from weaveipam.kube.objects import condition_of

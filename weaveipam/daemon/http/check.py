@@ -18,11 +18,18 @@ from weaveipam.core.protocol.findings import (
 )
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.conflicts import Check, GetCheck
-from weaveipam.daemon.findings import Audit, Find, Finding, FindRestarting, find_none_restarting, find_nothing
+from weaveipam.daemon.check.cluster import (
+    Audit,
+    Find,
+    Finding,
+    FindRestarting,
+    find_none_restarting,
+    find_nothing,
+)
+from weaveipam.daemon.check.network import inspect_local_host
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply
-from weaveipam.daemon.network_check import inspect_local_host
 
 FIND: web.AppKey[Find] = web.AppKey("find")
 """The application key for the source of cluster-wide findings. If it is unset, there are none."""

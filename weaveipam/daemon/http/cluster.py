@@ -42,7 +42,8 @@ from weaveipam.core.protocol.requests.status import (
     Status,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.findings import Finding, audit_nothing
+from weaveipam.daemon.check.cluster import Finding, audit_nothing
+from weaveipam.daemon.check.network import inspect_members, new_inspection
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.check import AUDIT, find_restarting, get_finder
 from weaveipam.daemon.http.documents import (
@@ -63,7 +64,6 @@ from weaveipam.daemon.http.replies import (
     released_reply,
     reply,
 )
-from weaveipam.daemon.network_check import inspect_members, new_inspection
 from weaveipam.daemon.paging import yield_to_clients
 
 PAGE = 250

@@ -12,7 +12,7 @@ from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.daemon.findings import (
+from weaveipam.daemon.check.cluster import (
     Audit,
     Find,
     FindRestarting,

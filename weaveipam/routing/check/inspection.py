@@ -1,5 +1,5 @@
 """
-Handles the daemon's requests to inspect this node's network, sent by `weaveipam.daemon.network_check`.
+Handles the daemon's requests to inspect this node's network, sent by `weaveipam.daemon.check.network`.
 
 Each request has a `depth`, which specifies how much work to do:
 

@@ -32,7 +32,7 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster

@@ -17,7 +17,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.findings import Finding, ReadAllocations
+from weaveipam.daemon.check.cluster import Finding, ReadAllocations
 from weaveipam.daemon.kubernetes.check.address_comparison import AddressComparison, Suspect, is_duplicate
 from weaveipam.daemon.kubernetes.check.address_users import is_current, list_uses
 from weaveipam.daemon.kubernetes.check.cluster_scan import api_failure_finding

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from weaveipam.client.responses import Announcement
 from weaveipam.core.protocol.findings import FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
 from weaveipam.daemon.kubernetes.services.outages import ROUTES_PROCESS, AnnouncementState
 from weaveipam.kube.client import Client, Object

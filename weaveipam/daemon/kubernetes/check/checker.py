@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDec
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, api_failure_finding, scan_cluster
 from weaveipam.daemon.kubernetes.check.nodes import read_restarting
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none

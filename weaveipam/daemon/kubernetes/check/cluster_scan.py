@@ -15,7 +15,7 @@ from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 from weaveipam.core.protocol.findings import NO_ANSWER, SERVICE_UNANNOUNCED
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import UPGRADE_ADVICE, describe_incompatible, listed
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, sandboxes, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, NAME, ControllerState, read_controller

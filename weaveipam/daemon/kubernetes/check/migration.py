@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.kube.client import NODES, PODS, Client, Object
 from weaveipam.kube.migration import LABEL, is_migrating
 from weaveipam.kube.objects import only_identity

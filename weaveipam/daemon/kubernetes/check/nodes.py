@@ -18,7 +18,7 @@ from weaveipam.core.protocol.findings import NO_ANSWER
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, is_pod_network
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S, Phase, PodState, advice, read_pods
 from weaveipam.kube.client import NODES, Client, Object

@@ -6,7 +6,7 @@ The functions in this module propagate the errors of the API client.
 
 from __future__ import annotations
 
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.client import (

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.findings import FINDINGS_MAX, REQUESTS_REFUSED, Reference, one_line
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
 from weaveipam.daemon.kubernetes.check.pods import Phase

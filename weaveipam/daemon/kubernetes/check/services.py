@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.findings import Finding
+from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object

@@ -14,7 +14,7 @@ from weaveipam.core.protocol.requests.remote import (
 )
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.probe_targets import PAUSE_MAX_S, Suspects, choose_targets, targets_of
+from weaveipam.daemon.check.probe_targets import PAUSE_MAX_S, Suspects, choose_targets, targets_of
 from weaveipam.routing.check.partners import TARGETS_MAX
 
 

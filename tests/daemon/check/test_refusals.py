@@ -5,7 +5,7 @@ from __future__ import annotations
 from weaveipam.core.protocol.findings import DETAIL_CHARACTERS_MAX, FINDINGS_MAX, POOL_FULL, Reference
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
-from weaveipam.daemon.refusals import (
+from weaveipam.daemon.check.refusals import (
     CLIENTS_MAX,
     EXHAUSTED_S,
     FORGET_S,

@@ -41,7 +41,7 @@ from weaveipam.core.protocol.requests.network import (
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 from weaveipam.core.retry import Retry
-from weaveipam.daemon.probe_targets import Suspects, choose_targets, targets_of
+from weaveipam.daemon.check.probe_targets import Suspects, choose_targets, targets_of
 
 INTERVAL_S = 10.0
 """Seconds between polls for the cached findings, and so between the rounds of the path monitor."""

@@ -16,7 +16,7 @@ from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.conflicts import Check
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.state.inspections import Inspections
-from weaveipam.daemon.network_check import Inspector
+from weaveipam.daemon.check.network import Inspector
 from weaveipam.routing.check.server import remove_socket, serve
 
 

@@ -1,0 +1,1 @@
+"""Collects the findings for `weaveipam check`, the web UI and the metrics. Start with `findings.py`."""

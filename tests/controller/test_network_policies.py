@@ -14,8 +14,8 @@ from simulations.testbeds.waiting import async_wait_until
 from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.controller import network_policies
-from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.enforcement import policy_findings
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import DAEMON_SETS, EVENTS, NODES, Client
@@ -42,7 +42,7 @@ async def test_policies_are_reported_until_a_program_enforces_them(
         (tmp_path / "node").write_text(yaml.safe_dump(table))
         (tmp_path / "controller").write_text(await install_controller(admin, DEPLOY / "kubernetes", text))
 
-        async def found() -> list[Finding]:
+        async def found() -> list[ClusterProblem]:
             async with Client(from_kubeconfig([tmp_path / "node"])) as node:
                 return await policy_findings(node, await node.get(DAEMON_SETS, DAEMON_SET, NAMESPACE))
 
@@ -62,7 +62,7 @@ async def test_policies_are_reported_until_a_program_enforces_them(
                 )
             await async_wait_until(warned, accept=lambda names: names == NAMES)
             (problem,) = await found()
-            assert problem.cause.startswith("2 NetworkPolicy objects have no effect")
+            assert problem.summary.startswith("2 NetworkPolicy objects have no effect")
 
             for value, is_ignored in (("kube-router", False), (None, True)):
                 change = {"metadata": {"annotations": {ENFORCED_BY: value}}}
@@ -73,10 +73,10 @@ async def test_policies_are_reported_until_a_program_enforces_them(
         change = {"metadata": {"annotations": {ENFORCED_BY: ENFORCER}}}
         await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)
         await admin.patch(DAEMON_SETS, DAEMON_SET, {"status": {"numberReady": 2}}, NAMESPACE, part="status")
-        assert "not ready on 2 of the nodes" in (await found())[0].cause
+        assert "not ready on 2 of the nodes" in (await found())[0].summary
         await apply(admin, DEPLOY / "presets" / "network-policy" / "kube-router.yaml")
         await admin.patch(DAEMON_SETS, ENFORCER, {"status": {"numberReady": 1}}, NAMESPACE, part="status")
-        assert "not ready on 1 of the nodes" in (await found())[0].cause
+        assert "not ready on 1 of the nodes" in (await found())[0].summary
         await admin.patch(DAEMON_SETS, ENFORCER, {"status": {"numberReady": 2}}, NAMESPACE, part="status")
         assert await found() == []
 

@@ -13,7 +13,6 @@ from support.manager import managing
 from weaveipam.client.sync_transport import Transport
 from weaveipam.controller.manager import RESTART_S, Controller, Manager, Unserved
 from weaveipam.controller.unserved import INTERVAL_S, UNSERVED_S, UnservedReporter
-from weaveipam.daemon.http.controller_report import TTL_S, ControllerReport
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import Client
 
@@ -81,14 +80,3 @@ async def test_a_crash_loop_is_reported(daemon: Daemon) -> None:
         assert detail.startswith("Controller looping is not ready: it keeps failing.")
         failures["looping"] = 0
         assert await details_after(2 * RESTART_S[1]) == []
-
-
-def test_the_report_of_a_stopped_controller_expires() -> None:
-    """The report of a stopped controller expires, because the next leader may run on another node."""
-    now = 0.0
-    report = ControllerReport(lambda: now)
-    report.replace(["Widget a is not ready."], 1)
-    assert report.count() == 1
-
-    now = TTL_S
-    assert (report.problems(), report.count()) == ((), 0)

@@ -13,13 +13,13 @@ from prometheus_client.parser import text_string_to_metric_families
 from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
-from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
 from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.daemon import driver
+from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.metrics import RESULTS, STATES, Metrics
 from weaveipam.daemon.transport import transport
 
@@ -71,7 +71,7 @@ class _Daemon:
             "events.member-dead": 5,
         }
         counts |= {"commit_seconds.process": 0.25, "commit_seconds.host": 1.5, "lag_s": 0.125, "pending": 7}
-        self.metrics = Metrics(self.ask, lambda: counts)
+        self.metrics = Metrics(self.ask, lambda: counts, Findings(), lambda: None)
 
     async def ask(self, request: Request) -> Response:
         if isinstance(request, GetDecisionProgress) and self.response is STATUS:
@@ -157,12 +157,10 @@ async def test_the_daemons_counts_are_exposed() -> None:
 
 
 async def test_allocating_is_timed_and_counted() -> None:
-    """Each allocation counts once, by its result. Other requests do not count."""
-    daemon = _Daemon(Refusal(Reason.EXHAUSTED, "no address is free"))
-    await daemon.metrics.ask(Allocate("k1"))
-    await daemon.metrics.ask(GetStatus())
-    daemon.response = STATUS
-    await daemon.metrics.ask(Allocate("k2"))
+    """Each allocation counts once, by its result."""
+    daemon = _Daemon()
+    daemon.metrics.note_allocation(Refusal(Reason.EXHAUSTED, "no address is free"), 0.1)
+    daemon.metrics.note_allocation(STATUS, 0.1)
 
     samples = await daemon.samples()
 
@@ -170,13 +168,6 @@ async def test_allocating_is_timed_and_counted() -> None:
     assert samples["weaveipam_allocate_duration_seconds_bucket{le=5.0}"] == 2
     by_result = {result: samples[f"weaveipam_allocations_total{{result={result}}}"] for result in RESULTS}
     assert {result for result, count in by_result.items() if count} == {"ok", "exhausted"}
-
-
-async def test_asking_through_the_metrics_changes_nothing() -> None:
-    """The metrics wrapper forwards requests, and returns the node's response unchanged."""
-    daemon = _Daemon()
-
-    assert await daemon.metrics.ask(GetStatus()) == STATUS
 
 
 async def test_every_label_value_is_there_from_the_start() -> None:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import re
+from importlib import import_module
+from pkgutil import iter_modules
 
 import pytest
 
 from tools.cli_reference import regenerate
 from tools.findings_reference import MARKER, PAGE, reference
 from weaveipam.core.protocol.finding_kinds import KINDS
-from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS as KUBERNETES_KINDS
+from weaveipam.daemon.kubernetes import check
 from weaveipam.routing.check.findings import HARMLESS
 
 SOURCES = PAGE.parents[2] / "weaveipam"
+CHECKS = [import_module(it.name) for it in iter_modules(check.__path__, f"{check.__name__}.")]
 
 
 def test_the_page_is_current() -> None:
@@ -29,8 +32,10 @@ def test_every_reported_kind_is_listed() -> None:
         return {kind for file in files for kind in re.findall(pattern, file.read_text())}
 
     problems = kinds(r'Problem\(\s*"([a-z-]+)"', "core", "daemon", "cli")
+    scanned = kinds(r"make_problem\(\s*([A-Z_]+)", "daemon")
+    scanned = {vars(module)[name] for module in CHECKS for name in scanned & vars(module).keys()}
     events = (
         kinds(r'Report\.(?:warning|error)\(\s*"([a-z-]+)"', "routing") - HARMLESS - {"findings-not-served"}
     )
 
-    assert set() == {*problems, *events, *KUBERNETES_KINDS}.difference(KINDS)
+    assert set() == {*problems, *events, *scanned}.difference(KINDS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import secrets
+import time
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -18,24 +19,23 @@ from cni.sandboxes import Sandboxes
 from cni.server import CniServer
 from cni.spool import Spool
 from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.requests import Ask, Request, Response
+from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.changes import RecentChanges, RecentPools
-from weaveipam.daemon.check.cluster import Audit, Find, FindRestarting
-from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW, PollAnnouncements, Preview
+from weaveipam.daemon.check.findings import Findings
+from weaveipam.daemon.driver import Driver
+from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PREVIEW
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
-from weaveipam.daemon.http.check import AUDIT, FIND, FIND_RESTARTING
-from weaveipam.daemon.http.controller_report import routes as controller_routes
+from weaveipam.daemon.http.check import FINDINGS, report_routes
 from weaveipam.daemon.http.events import EVENTS
-from weaveipam.daemon.http.netbox_report import NetBoxReport
-from weaveipam.daemon.http.netbox_report import routes as netbox_routes
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
-from weaveipam.daemon.http.routes import CHANGE_WAITER, WaitForChange
+from weaveipam.daemon.http.routes import CHANGE_WAITER
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor
-from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.startup import KubernetesParts
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
@@ -54,46 +54,46 @@ TOKEN_NAME = "http.token"  # noqa: S105 - a file name, not a secret
 TOKENS_NAME = "http-tokens.json"
 
 
-class ApiSources(NamedTuple):
-    """The data sources for the HTTP API's long-polling routes and for its checks."""
+class Backend(NamedTuple):
+    """The components that serve the clients of all listeners."""
 
-    wait_for_change: WaitForChange
-    announcements: PollAnnouncements
-    changes: RecentChanges
-    pool_changes: RecentPools
-    find: Find
-    netbox: NetBoxReport
-    """The latest report from `weaveipam netbox sync`."""
-    audit: Audit
-    find_restarting: FindRestarting
-    preview: Preview | None
+    ask_node: Ask
+    driver: Driver
+    kubernetes: KubernetesParts
+    findings: Findings
+    metrics: Metrics
 
-    def attach(self, app: web.Application) -> None:
-        """
-        Makes the sources available to the routes of an application.
+    async def ask(self, request: Request) -> Response:
+        """Serves a client's request, and records the result of an allocation."""
+        if not isinstance(request, Allocate):
+            return await self.ask_node(request)
+        started = time.perf_counter()
+        response = await self.kubernetes.allocate(request)
+        self.metrics.note_allocation(response, time.perf_counter() - started)
+        self.findings.refusals.note_response(request, response)
+        return response
 
-        `netbox` is not attached. Its route exists only on the Unix socket, and gets the report directly.
-        """
-        app[CHANGE_WAITER], app[ANNOUNCEMENTS] = self.wait_for_change, self.announcements
-        app[CHANGES], app[POOL_CHANGES] = self.changes, self.pool_changes
-        app[FIND], app[AUDIT], app[FIND_RESTARTING] = self.find, self.audit, self.find_restarting
-        app[PREVIEW] = self.preview
+    def attach(self, app: web.Application, sandboxes: Sandboxes, reporter: Reporter) -> None:
+        """Makes the components available to the routes of an application."""
+        app[CHANGE_WAITER] = self.driver.wait_for_change
+        app[CHANGES] = self.driver.changes
+        app[POOL_CHANGES] = self.driver.pool_changes
+        app[ANNOUNCEMENTS] = self.kubernetes.announcements
+        app[PREVIEW] = self.kubernetes.preview
+        app[FINDINGS] = self.findings
+        app[EVENTS] = reporter.recent
+        warn: WarnOfHolder = partial(warn_of_holder, sandboxes)
+        app[WARN_OF_HOLDER] = warn
 
 
 async def open_listeners(
     stack: contextlib.AsyncExitStack,
     reloader: Reloader,
-    metrics: Metrics,
+    backend: Backend,
     editor: KeyringEditor,
     reporter: Reporter,
-    sources: ApiSources,
-    pods: PodCache | None = None,
 ) -> CniServer:
-    """
-    Starts all client-facing servers, and returns the CNI server. They are closed when `stack` exits.
-
-    `pods` is the cache of this node's pods, or None outside Kubernetes.
-    """
+    """Starts all client-facing servers, and returns the CNI server. They are closed when `stack` exits."""
     config = reloader.running
     tokens, certificate = Tokens(config.data_dir / TOKENS_NAME, reporter), None
     if config.http_cert and config.http_key:
@@ -103,43 +103,40 @@ async def open_listeners(
     sandboxes = Sandboxes(config.data_dir, config.cni_socket)
     plugin = create_plugin(
         stack,
-        metrics.ask,
+        backend.ask,
         reporter,
         sandboxes,
-        pod_cache=pods,
+        pod_cache=backend.kubernetes.pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
         **test_timings,
     )
     try:
-        cni = await CniServer.start(config.cni_socket, plugin, spool, reporter, refusals=metrics.refusals)
+        cni = await CniServer.start(
+            config.cni_socket, plugin, spool, reporter, refusals=backend.findings.refusals
+        )
     except OSError as error:
         path_hint = "" if error.filename is None else f" ({error.filename})"
         raise ConfigError(f"cannot listen on {config.cni_socket}: {error.strerror}{path_hint}") from error
     stack.push_async_callback(cni.close)
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
-    local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
-    sources.attach(local)
-    warn: WarnOfHolder = partial(warn_of_holder, sandboxes)
-    local[WARN_OF_HOLDER] = warn
-    local[EVENTS] = reporter.recent
-    local.add_routes([*netbox_routes(sources.netbox), *controller_routes(metrics.controller_report)])
+    local = application(backend.ask, backend.metrics.exposition, editor, reloader, tokens=tokens)
+    backend.attach(local, sandboxes, reporter)
+    local.add_routes(report_routes())
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:
         token = read_or_create_token(config.data_dir / TOKEN_NAME)
         remote = application(
-            metrics.ask,
-            metrics.exposition,
+            backend.ask,
+            backend.metrics.exposition,
             reloader=reloader,
             token=token,
             tokens=tokens,
             public=lambda: reloader.running.http_public,
         )
-        sources.attach(remote)
-        remote[WARN_OF_HOLDER] = warn
-        remote[EVENTS] = reporter.recent
+        backend.attach(remote, sandboxes, reporter)
         tcp = listen_tcp(config.http, allow_unassigned=True)
         _warn_if_address_missing(tcp.getsockname()[0], config.http, reporter)
         public = await serve(remote, [tcp], reporter, certificate=certificate)

@@ -28,7 +28,6 @@ from weaveipam.config.config import Config
 from weaveipam.core.gossip.seal import SESSION_BYTES
 from weaveipam.core.node.former_member import StateMachine, restore
 from weaveipam.core.protocol.effects import Level, Report, Restart
-from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, KeyRing
 from weaveipam.core.protocol.notifications import (
     DecisionsApplied,
@@ -43,18 +42,18 @@ from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside
+from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.check.network import Inspector
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage_collector import short_collections
-from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
+from weaveipam.daemon.kubernetes.startup import start_kubernetes
 from weaveipam.daemon.lazy_imports import long_lived_objects
-from weaveipam.daemon.listeners import ApiSources, open_listeners
+from weaveipam.daemon.listeners import Backend, open_listeners
 from weaveipam.daemon.liveness import SocketWatch, feed_watchdog
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, collect_counters
@@ -131,7 +130,8 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
     """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
     loop = asyncio.get_running_loop()
     stop_signal, reload_signal = _signal_event(signal.SIGTERM, signal.SIGINT), _signal_event(signal.SIGHUP)
-    notifier, losses = Notifier(os.environ), LossLog(config.data_dir / STORE_NAME)
+    notifier = Notifier(os.environ)
+    losses = LossLog(config.data_dir / STORE_NAME)
     key_file = None if config.keyring is None else KeyringFile(config.keyring)
     keyring = UNSEALED if key_file is None else key_file.read()
     async with contextlib.AsyncExitStack() as stack:
@@ -141,13 +141,8 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not key_file else None
         inspector = Inspector(config.socket, on_kubernetes=bool(config.kubernetes))
         claims, guard, sockets = ClaimWorker(), Guard(config.data_dir), SocketWatch(config)
-        inbox, warn = Inbox(), partial(_warn_unresolved, reporter)
-        transport = await Transport.open(
-            config.bind, inbox.deliver, allow_unassigned=True, on_unresolved=warn
-        )
-        stack.push_async_callback(transport.close)
-        advertised = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
-        transport.readdress(is_loopback_only=advertised.is_loopback_only)
+        inbox = Inbox()
+        transport, advertised = await _open_transport(stack, config, inbox, reporter)
 
         def rebuild(restart: Restart) -> StateMachine:
             records = opened.store.read()
@@ -164,28 +159,31 @@ async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Rep
         driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims, guard)
         _log_start(me, advertised, keyring, reporter)
         ask = partial(ask_in_pages, driver.ask)
-        metrics = Metrics(ask, partial(collect_counters, driver, transport, reporter))
-        reloader = Reloader(config, read, ask, editor := KeyringEditor(key_file, driver.ask), reporter)
+        editor = KeyringEditor(key_file, driver.ask)
+        reloader = Reloader(config, read, ask, editor, reporter)
         reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
-        kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
+        kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, keys)
         driver.on_revision, driver.on_losses = kubernetes.note_revision, losses.add
-        sources = _api_sources(driver, kubernetes)
-        cni = await open_listeners(stack, reloader, metrics, editor, reporter, sources, kubernetes.pods)
+        sources = (kubernetes.findings, losses.problems, guard.problems)
+        findings = Findings(sources, kubernetes.checks, reloader.acknowledged)
+        counters = partial(collect_counters, driver, transport, reporter)
+        metrics = Metrics(ask, counters, findings, kubernetes.count_unannounced)
+        backend = Backend(ask, driver, kubernetes, findings, metrics)
+        cni = await open_listeners(stack, reloader, backend, editor, reporter)
         _announce_start(notifier)
         # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
         # not join a cluster or become ready.
         driver_task = loop.create_task(driver.run(), name="driver")
         stack.push_async_callback(_stop_driver, driver, driver_task)
-        problems = partial(_local_problems, losses, guard, kubernetes, sources, metrics)
         background = {
             "sockets": sockets.run(stop_signal.set),
             "reload": _reload_on_signal(reloader, reload_signal),
-            "claims": claims.run(metrics.ask),
+            "claims": claims.run(backend.ask),
             "previous cluster": guard.run(ask),
             "watchdog": feed_watchdog(notifier),
             **kubernetes.tasks(),
             "addresses": keep_endpoint_current(advertised, transport, driver.ask, reporter),
-            "inspector": inspector.run(ask, problems, reloader.acknowledged),
+            "inspector": inspector.run(ask, findings.complete),
         }
         await _run_until_stopped(driver_task, stop_signal, background, kubernetes.hand_over)
         _announce_stop(notifier, reporter)
@@ -285,28 +283,6 @@ def _resolve_identity(
     return config, read, opened, ensure_identity(config, opened, machine, reporter)
 
 
-def _api_sources(driver: Driver, kubernetes: KubernetesParts) -> ApiSources:
-    return ApiSources(
-        driver.wait_for_change,
-        kubernetes.announcements,
-        driver.changes,
-        driver.pool_changes,
-        kubernetes.find,
-        NetBoxReport(),
-        kubernetes.audit,
-        kubernetes.find_restarting,
-        kubernetes.preview,
-    )
-
-
-def _local_problems(
-    losses: LossLog, guard: Guard, kubernetes: KubernetesParts, sources: ApiSources, metrics: Metrics
-) -> list[Problem]:
-    """Returns this node's problems that are known to the daemon but not to its state machine."""
-    causes = [*kubernetes.findings(), *sources.netbox.problems(), *losses.problems(), *guard.problems()]
-    return [*causes, *metrics.controller_report.problems(), *metrics.refusals.problems()]
-
-
 def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) -> None:
     """Logs invalid pools, or raises WrongPoolsError if the daemon might form a new cluster with them."""
     if not config.pool_problems:
@@ -356,9 +332,20 @@ def _restore_node(
         return restore(me, settings, Random(secrets.randbits(256)), records, now)
 
 
-def _warn_unresolved(reporter: Reporter, host: str) -> None:
-    detail = "cannot resolve the name of this peer. The daemon tries again. Check --join and your DNS"
-    reporter(Report.warning("unresolved", host=host, detail=detail))
+async def _open_transport(
+    stack: contextlib.AsyncExitStack, config: Config, inbox: Inbox, reporter: Reporter
+) -> tuple[Transport, AdvertisedEndpoint]:
+    """Opens the gossip sockets, and determines the endpoint that the other members should use."""
+
+    def warn(host: str) -> None:
+        detail = "cannot resolve the name of this peer. The daemon tries again. Check --join and your DNS"
+        reporter(Report.warning("unresolved", host=host, detail=detail))
+
+    transport = await Transport.open(config.bind, inbox.deliver, allow_unassigned=True, on_unresolved=warn)
+    stack.push_async_callback(transport.close)
+    advertised = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
+    transport.readdress(is_loopback_only=advertised.is_loopback_only)
+    return transport, advertised
 
 
 def _raise_driver_error(error: BaseException | None, reporter: Reporter) -> None:

@@ -8,35 +8,27 @@ would make their cardinality unbounded.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from weaveipam.core.protocol.finding_kinds import classify
-from weaveipam.core.protocol.findings import SYMPTOMS
+from weaveipam.core.protocol.finding_kinds import KINDS, classify
+from weaveipam.core.protocol.findings import OBJECT_UNSERVED, Problem
 from weaveipam.core.protocol.name_pools import is_name_pool
-from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
-from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
-from weaveipam.core.protocol.requests.network import Inspection, NodeNetwork
 from weaveipam.core.protocol.requests.pools import PoolUse
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport, PoolCount
 from weaveipam.core.protocol.requests.status import GetStatus, Status
-from weaveipam.daemon.check.refusals import RefusalTracker
+from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.driver import Driver
-from weaveipam.daemon.http.controller_report import ControllerReport
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.paging import in_chunks
 from weaveipam.daemon.transport.transport import Transport
-
-CONTENT_TYPE = CONTENT_TYPE_LATEST
-"""The HTTP content type of `Metrics.exposition`."""
 
 ALLOCATE_BUCKETS_S = (0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 """Latency buckets, from faster than a local allocation to slower than one that waits for another daemon."""
@@ -46,7 +38,12 @@ RESULTS = ("ok", *sorted(Reason))
 """The values of the `result` label."""
 STATES = ("forming", "joining", "syncing", "ready", "leaving", "left")
 """The values of the `state` label of `weaveipam_state`."""
-
+_SCANNED_KINDS = [
+    name
+    for name, kind in KINDS.items()
+    if kind.area == "kubernetes" and name not in {OBJECT_UNSERVED, "duplicate-ip", "unallocated-ip"}
+]
+"""The values of the `kind` label of `weaveipam_kubernetes_findings`."""
 
 _COUNTERS: Sequence[tuple[str, str, str, Sequence[str]]] = (
     ("inputs", "Packets, requests and timers processed.", "inputs", ("type",)),
@@ -74,23 +71,20 @@ def collect_counters(driver: Driver, transport: Transport, reporter: Reporter) -
 
 
 class Metrics:
-    """The daemon's metrics, in their own registry."""
+    """The daemon's metrics. `counts` is `collect_counters`, and `count_unannounced` may return None."""
 
-    def __init__(self, ask: Ask, counts: Callable[[], Mapping[str, float]]) -> None:
-        self.count_unannounced: Callable[[], int | None] = lambda: None
-        """Returns the number of Service addresses that no node announces, or None if it is unknown."""
-        self.count_findings: Callable[[], Mapping[str, int] | None] = lambda: None
-        """Returns the number of Kubernetes findings by kind, or None if this daemon does not export them."""
-        self.refusals = RefusalTracker()
-        """The rejected allocation requests. They also appear as findings in `weaveipam check`."""
-        self.controller_report = ControllerReport()
-        """The objects that the controller cannot serve. They also appear as findings."""
+    def __init__(
+        self,
+        ask: Ask,
+        counts: Callable[[], Mapping[str, float]],
+        findings: Findings,
+        count_unannounced: Callable[[], int | None],
+    ) -> None:
         self._ask = ask
-        self.allocate: Callable[[Allocate], Awaitable[Response]] = ask
-        """Handles all allocation requests. On Kubernetes, it is replaced by `LedgerWriter.allocate`."""
+        self._counts = counts
+        self._findings = findings
+        self._count_unannounced = count_unannounced
         self._registry = CollectorRegistry()
-        self._snapshot = _Snapshot(counts)
-        self._registry.register(self._snapshot)
         self._allocate_seconds = Histogram(
             "weaveipam_allocate_duration_seconds",
             "Latency of allocation requests.",
@@ -106,16 +100,10 @@ class Metrics:
         for result in RESULTS:
             self._allocations.labels(result)
 
-    async def ask(self, request: Request) -> Response:
-        """Sends a request to the node. For an allocation, it also records the result and the latency."""
-        if not isinstance(request, Allocate):
-            return await self._ask(request)
-        started = time.perf_counter()
-        response = await self.allocate(request)
-        self._allocate_seconds.observe(time.perf_counter() - started)
+    def note_allocation(self, response: Response, seconds: float) -> None:
+        """Records the result and the latency of an allocation request."""
+        self._allocate_seconds.observe(seconds)
         self._allocations.labels(response.reason if isinstance(response, Refusal) else "ok").inc()
-        self.refusals.note_response(request, response)
-        return response
 
     async def exposition(self) -> bytes:
         """
@@ -124,18 +112,30 @@ class Metrics:
         If the node rejects the queries, the metrics that depend on its status are omitted.
         """
         status = await self._ask(GetStatus())
-        report = await self._ask(GetReport(all_pools=True, inspection=Inspection()))
+        report = await self._ask(GetReport(all_pools=True))
         progress = await self._ask(GetDecisionProgress())
         counts = report.counts if isinstance(report, MemberReport) else ()
         pool_lines = await _format_pool_metrics(status.pools, counts) if isinstance(status, Status) else []
-        self._snapshot.status = replace(status, pools=()) if isinstance(status, Status) else None
-        self._snapshot.network = report.network if isinstance(report, MemberReport) else None
-        self._snapshot.unannounced = self.count_unannounced()
-        self._snapshot.findings = self.count_findings()
-        self._snapshot.quorum = progress.quorum if isinstance(progress, DecisionProgress) else None
-        self._snapshot.refused = self.refusals.counts()
-        self._snapshot.unserved = self.controller_report.count()
-        return b"".join([generate_latest(self._registry), *pool_lines])
+        families = [*_finding_metrics(await self._findings.for_metrics(self._ask)), *self._cluster_metrics()]
+        if isinstance(status, Status):
+            families += _node_metrics(status)
+        if isinstance(progress, DecisionProgress) and progress.quorum is not None:
+            families += _quorum_metrics(progress.quorum)
+        families += _counter_metrics(self._counts())
+        return b"".join([generate_latest(_Families(*families, *self._registry.collect())), *pool_lines])
+
+    def _cluster_metrics(self) -> Iterable[Metric]:
+        """Yields the findings about Kubernetes, and the numbers of unserved clients."""
+        if (scanned := self._findings.scan_for_metrics()) is not None:
+            counts = {kind: sum(problem.kind == kind for problem in scanned) for kind in _SCANNED_KINDS}
+            yield _gauges("kubernetes_findings", "Cluster-wide Kubernetes problems, by kind.", "kind", counts)
+        if (unannounced := self._count_unannounced()) is not None:
+            documentation = "Service addresses that have a ready endpoint but are not announced."
+            yield _gauge("unannounced_addresses", documentation, unannounced)
+        documentation = "Recent refusals of allocation requests that keep failing, by reason."
+        yield _gauges("refused_requests", documentation, "reason", self._findings.refusals.counts())
+        documentation = "Kubernetes objects that the controller on this node cannot serve."
+        yield _gauge("unserved_objects", documentation, self._findings.controller.count())
 
 
 async def _format_pool_metrics(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> list[bytes]:
@@ -145,7 +145,7 @@ async def _format_pool_metrics(uses: Sequence[PoolUse], counts: Sequence[PoolCou
 
     def add(families: Iterable[Metric]) -> None:
         for family in families:
-            help_line, type_line, samples = generate_latest(_SingleFamily(family)).split(b"\n", 2)
+            help_line, type_line, samples = generate_latest(_Families(family)).split(b"\n", 2)
             lines.setdefault(family.name, [help_line, b"\n", type_line, b"\n"]).append(samples)
 
     async for chunk in in_chunks(uses, POOLS_PER_CHUNK):
@@ -157,59 +157,25 @@ async def _format_pool_metrics(uses: Sequence[PoolUse], counts: Sequence[PoolCou
     return [text for family in lines.values() for text in family]
 
 
-class _SingleFamily(Collector):
-    """A collector for one metric family, which lets `generate_latest` format that family alone."""
+class _Families(Collector):
+    """A collector of fixed metric families, which lets `generate_latest` format them."""
 
-    def __init__(self, family: Metric) -> None:
-        self._family = family
-
-    def collect(self) -> Iterable[Metric]:
-        return [self._family]
-
-
-class _Snapshot(Collector):
-    """A collector that converts the most recently queried status and the current counters to metrics."""
-
-    def __init__(self, counts: Callable[[], Mapping[str, float]]) -> None:
-        self._counts = counts
-        self.status: Status | None = None
-        self.network: NodeNetwork | None = None
-        self.unannounced: int | None = None
-        self.findings: Mapping[str, int] | None = None
-        self.quorum: Quorum | None = None
-        self.refused: Mapping[str, int] = {}
-        self.unserved = 0
-
-    def describe(self) -> Iterable[Metric]:
-        """Returns nothing, so that the registry does not call `collect` before the node can respond."""
-        return ()
+    def __init__(self, *families: Metric) -> None:
+        self._families = families
 
     def collect(self) -> Iterable[Metric]:
-        if self.status is not None:
-            yield from _node_metrics(self.status)
-        if self.network is not None:
-            yield from _finding_metrics(self.network)
-        if self.unannounced is not None:
-            documentation = "Service addresses that have a ready endpoint but are not announced."
-            yield _gauge("unannounced_addresses", documentation, self.unannounced)
-        if self.findings is not None:
-            documentation = "Cluster-wide Kubernetes problems, by kind."
-            yield _gauges("kubernetes_findings", documentation, "kind", self.findings)
-        if self.quorum is not None:
-            yield from _quorum_metrics(self.quorum)
-        documentation = "Recent refusals of allocation requests that keep failing, by reason."
-        yield _gauges("refused_requests", documentation, "reason", self.refused)
-        documentation = "Kubernetes objects that the controller on this node cannot serve."
-        yield _gauge("unserved_objects", documentation, self.unserved)
-        counts = self._counts()
-        yield _gauge("pending_requests", "Requests waiting for a response.", counts["pending"])
-        yield _gauge("event_loop_lag_seconds", "How late the last timer fired.", counts["lag_s"])
-        for name, documentation, prefix, labels in _COUNTERS:
-            family = CounterMetricFamily(f"weaveipam_{name}", documentation, labels=labels)
-            for key in sorted(counts):
-                if key == prefix or (labels and key.startswith(f"{prefix}.")):
-                    family.add_metric(key.removeprefix(prefix).split(".")[1:], counts[key])
-            yield family
+        return self._families
+
+
+def _counter_metrics(counts: Mapping[str, float]) -> Iterable[Metric]:
+    yield _gauge("pending_requests", "Requests waiting for a response.", counts["pending"])
+    yield _gauge("event_loop_lag_seconds", "How late the last timer fired.", counts["lag_s"])
+    for name, documentation, prefix, labels in _COUNTERS:
+        family = CounterMetricFamily(f"weaveipam_{name}", documentation, labels=labels)
+        for key in sorted(counts):
+            if key == prefix or (labels and key.startswith(f"{prefix}.")):
+                family.add_metric(key.removeprefix(prefix).split(".")[1:], counts[key])
+        yield family
 
 
 def _node_metrics(status: Status) -> Iterable[Metric]:
@@ -237,11 +203,12 @@ def _quorum_metrics(quorum: Quorum) -> Iterable[Metric]:
     yield _gauges("electors", "Electors (voting members), as this daemon sees them.", "state", electors)
 
 
-def _finding_metrics(network: NodeNetwork) -> Iterable[Metric]:
-    kinds = [finding.kind for finding in network.findings if finding.kind not in SYMPTOMS]
-    counts = {kind: kinds.count(kind) for kind in kinds}
-    yield _gauges("network_findings", "Network problems on this node, by kind.", "kind", counts)
-    documentation = "Problems with this node's network, its stored data and NetBox."
+def _finding_metrics(problems: Sequence[Problem]) -> Iterable[Metric]:
+    kinds = [problem.kind for problem in problems]
+    counts = {kind: kinds.count(kind) for kind in dict.fromkeys(kinds)}
+    network = {kind: counts[kind] for kind in counts if classify(kind).area in {"network", "data", "netbox"}}
+    yield _gauges("network_findings", "Network problems on this node, by kind.", "kind", network)
+    documentation = "Problems that this node has found, by kind."
     family = GaugeMetricFamily("weaveipam_findings", documentation, labels=["kind", "area", "severity"])
     for kind, count in counts.items():
         family.add_metric([kind, *classify(kind)], count)

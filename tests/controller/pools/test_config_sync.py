@@ -258,7 +258,7 @@ async def test_nothing_of_a_wrong_configuration_is_applied(site: Site, daemon: D
             await site.configure(**config)
             await site.until_told("pods", "NotApplied", text)
             assert before == daemon.ask("GET", "/v1/config")["pools"]
-            assert text in (await pool_findings(site.own))[0].cause
+            assert text in (await pool_findings(site.own))[0].summary
         await site.configure(pods=[FIRST])
         await site.until_ready(pods={"ranges": [FIRST]})
         assert not await pool_findings(site.own)

@@ -15,9 +15,9 @@ from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.kubernetes_page import ROOT, sections
 from support.plugin_user import plugin_user
 from support.releases import RELEASE_0_5, check_out, controller_of
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.controller.services.service import ADDRESSES, RE_EVALUATE, REQUEST_RECORD, SHARING
 from weaveipam.controller.services.settings import GROUPS
-from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.kubernetes.check.services import read_problems
 from weaveipam.kube.client import EVENTS, Client, Object
 from weaveipam.kube.objects import condition_of
@@ -34,7 +34,7 @@ async def annotate(cluster: ServiceCluster, name: str, notes: Object) -> None:
     await cluster.change(SERVICES, name, metadata={"annotations": notes})
 
 
-async def warnings(cluster: ServiceCluster, **options: float) -> list[Finding]:
+async def warnings(cluster: ServiceCluster, **options: float) -> list[ClusterProblem]:
     """Returns the warnings of `check` about Services."""
     async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
         return list((await read_problems(client, **options)).warnings)
@@ -99,7 +99,7 @@ async def test_the_finalizer_of_another_balancer(
         await cluster.until(SERVICES, "gateway", lambda it: command in condition_of(it, ASSIGNED)["message"])
         assert await warnings(cluster, deletion_s=3600) == []
         (finding,) = await warnings(cluster, deletion_s=0)
-        assert (finding.kind, command in finding.cure) == ("service-finalizer-left", True)
+        assert (finding.kind, command in str(finding.advice)) == ("service-finalizer-left", True)
         await asyncio.to_thread(plugin_user(any_kubeconfig, tmp_path, {"a": daemon}).run, command)
         assert (await cluster.item(SERVICES, "traefik"))["metadata"]["finalizers"] == ["example.com/backup"]
         await cluster.change(SERVICES, "traefik", metadata={"finalizers": None})

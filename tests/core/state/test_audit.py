@@ -8,7 +8,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
 from weaveipam.core.state.allocation_manager import AllocationManager
-from weaveipam.core.state.audit import audit, unreachable_owners
+from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -57,13 +57,13 @@ def test_pods_that_are_gone_are_reported_until_their_release() -> None:
     """
     local = made()
     local.vanished = ReportPodMismatches(("released", "k"))
-    (problem,) = audit(local)
+    (problem,) = pod_problems(local)
 
     assert "pod-gone" == problem.kind
     assert "seem to be gone: 0.0.0.1. " in problem.detail
     assert problem.detail.endswith(": weaveipam release --node me --address 0.0.0.1")
     local.vanished = ReportPodMismatches(("released",))
-    assert [] == audit(local)
+    assert [] == pod_problems(local)
 
 
 def test_pods_without_an_allocation_are_reported() -> None:
@@ -71,7 +71,7 @@ def test_pods_without_an_allocation_are_reported() -> None:
     local = made()
     pods = (UnallocatedPod("shop/web", "0.0.0.9"), UnallocatedPod("shop/db", "0.0.0.1", "k"))
     local.vanished = ReportPodMismatches((), pods)
-    (problem,) = audit(local)
+    (problem,) = pod_problems(local)
 
     assert "pod-unallocated" == problem.kind
     assert "to them: shop/web (0.0.0.9), shop/db (0.0.0.1, also of k). Other" in problem.detail

@@ -16,6 +16,7 @@ from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.conflicts import Check
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
 from weaveipam.core.state.inspections import Inspections
+from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.check.network import Inspector
 from weaveipam.routing.check.server import remove_socket, serve
 
@@ -36,7 +37,7 @@ async def inspected(api: Path, *, on_kubernetes: bool = False) -> NodeNetwork:
     assert Notify(InspectionRequested(inspection)) in inspections.request(inspection)
     inspector.schedule(inspection)
     async with asyncio.TaskGroup() as tasks:
-        running = tasks.create_task(inspector.run(ask))
+        running = tasks.create_task(inspector.run(ask, Findings().complete))
         await asyncio.wait_for(done.wait(), PATIENCE_S)
         running.cancel()
     return inspections.network

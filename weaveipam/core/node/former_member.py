@@ -128,7 +128,7 @@ class FormerMember:
                 )
             case GetKeyring():
                 return self._security.show(())
-            case GetCheck():
+            case GetCheck(for_metrics=False):
                 return Check((Problem("not-ready", f"left: {REJOIN_HINT}"),))
             case _:
                 return Refusal(Reason.NOT_READY, WHY)

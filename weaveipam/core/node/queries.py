@@ -61,7 +61,7 @@ from weaveipam.core.requests.address_manager import AddressManager
 from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.audit import audit, unreachable_owners
+from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
 from weaveipam.core.state.membership_view import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -152,7 +152,7 @@ class Queries:
             case GetConflicts():
                 return self._conflicts()
             case GetCheck():
-                return self._check(now)
+                return Check(self._known_problems(now)) if query.for_metrics else self._check(now)
             case GetRouting():
                 return self._routes(query, now)
             case GetReport():
@@ -384,17 +384,19 @@ class Queries:
             problems += self._advisor().problems(unreachable_owners(self._local, self._reachable()))
         if state == "ready" and not self._local.readiness.voting:
             problems.append(Problem("not-voting", self._why_no_vote(now)))
-        problems += [
+        problems += (*audit(self._local, page), *self._known_problems(now))
+        return Check(tuple(without_symptoms(problems, problems)))
+
+    def _known_problems(self, now: float) -> tuple[Problem, ...]:
+        """Returns the problems that the components and the daemon have already detected."""
+        return (
             *self._splits.problems(now),
-            *audit(self._local, page),
+            *pod_problems(self._local),
             *self._manager.replicator.backlog.problems(now, is_alone=self._is_alone),
-        ]
-        problems += [
-            Problem("foreign-cluster", conflict) for conflict in self._formation.other_clusters.conflicts(now)
-        ]
-        reported = self._local.inspections.network.findings
-        findings = without_symptoms(reported, (*problems, *reported))
-        return Check((*problems, *conflict_problems(self._conflicts()), *findings))
+            *(Problem("foreign-cluster", text) for text in self._formation.other_clusters.conflicts(now)),
+            *conflict_problems(self._conflicts()),
+            *self._local.inspections.network.findings,
+        )
 
     @property
     def _is_alone(self) -> bool:

@@ -46,7 +46,7 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
         problems += _check_counters(local, pool_slice)
     for name in pools:
         problems += _hold_problems(local.pools[name])
-    return problems if page.after else [*problems, *pod_problems(local), *_unconfirmed_problems(local)]
+    return problems if page.after else [*problems, *_unconfirmed_problems(local)]
 
 
 def pod_problems(local: LocalState) -> list[Problem]:

@@ -19,15 +19,13 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import replace
 from itertools import chain, repeat
 from pathlib import Path
 from typing import Any
 
 from ring.address import Family
-from weaveipam.config.acknowledged import is_acknowledged
 from weaveipam.config.options import ROUTES_SOCKET_NAME
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask, Refusal
@@ -140,23 +138,8 @@ class Inspector:
         self._queued[inspection.depth].append(inspection)
         self._due[inspection.depth].set()
 
-    async def run(
-        self,
-        ask: Ask,
-        extra_findings: Callable[[], Iterable[Problem]] = tuple,
-        acknowledged: Callable[[], Collection[str]] = tuple,
-    ) -> None:
-        """Runs inspections until cancelled. Reports include `extra_findings`, and omit the `acknowledged`."""
-
-        def complete(network: NodeNetwork) -> NodeNetwork:
-            known = {(it.kind, it.subject) for it in network.findings}
-            found = (
-                *network.findings,
-                *(it for it in extra_findings() if (it.kind, it.subject) not in known),
-            )
-            kept = (it for it in found if not is_acknowledged(acknowledged(), it.kind, it.subject))
-            return replace(network, findings=tuple(kept))
-
+    async def run(self, ask: Ask, complete: Callable[[NodeNetwork], NodeNetwork]) -> None:
+        """Runs inspections until cancelled, and passes each result through `complete` to the node."""
         # Each depth has its own task. Otherwise two nodes that probe each other would block, each waiting for
         # the other's addresses.
         await asyncio.gather(*(self._serve(ask, depth, complete) for depth in Depth))

@@ -19,6 +19,7 @@ from typing import Any, TypeAlias, TypeVar, cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage
+from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from ring.address import Family
 from weaveipam.client import responses
@@ -32,10 +33,12 @@ from weaveipam.core.protocol.requests.pools import ChangeNetwork, GetNetworks, G
 from weaveipam.core.protocol.requests.settings import GetKeyring, Join
 from weaveipam.core.protocol.requests.status import GetMembers, GetRing, GetStatus, Status
 from weaveipam.core.protocol.values import RingId
+from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.announcements import routes as announcement_routes
 from weaveipam.daemon.http.backup import routes as backup_routes
 from weaveipam.daemon.http.changes import routes as change_routes
+from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.check import routes as check_routes
 from weaveipam.daemon.http.cluster import routes as cluster_routes
 from weaveipam.daemon.http.config import routes as config_routes
@@ -71,7 +74,6 @@ from weaveipam.daemon.http.tokens import routes as token_routes
 from weaveipam.daemon.http.web_ui import Login
 from weaveipam.daemon.http.web_ui import routes as page_routes
 from weaveipam.daemon.keyring import KeyringEditor
-from weaveipam.daemon.metrics import CONTENT_TYPE
 from weaveipam.daemon.reload import Reloader
 from weaveipam.errors import RequestError
 
@@ -140,6 +142,7 @@ def application(
         middlewares=[track_activity, convert_errors, _authorization(token, tokens, public, login)],
         client_max_size=BODY_BYTES_MAX,
     )
+    api[FINDINGS] = Findings()
     api.add_routes(_common_routes(ask, metrics))
     if login is not None:
         api.add_routes(page_routes(login))
@@ -373,7 +376,7 @@ class _Handlers:
         return await reply(Refusal(Reason.NOT_READY, f"{status.state}: {status.why_not_ready}"))
 
     async def metrics(self, _request: web.Request, _query: Fields) -> web.Response:
-        return web.Response(body=await self.exposition(), headers={"Content-Type": CONTENT_TYPE})
+        return web.Response(body=await self.exposition(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
 @web.middleware

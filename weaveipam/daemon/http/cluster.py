@@ -18,7 +18,7 @@ from aiohttp import web
 from ring.address import Family, format_address
 from ring.ring import Peer
 from weaveipam.client import responses
-from weaveipam.client.cluster_problems import combine, problem_document, restart_suspects
+from weaveipam.client.cluster_problems import ClusterProblem, combine, problem_document, restart_suspects
 from weaveipam.core.protocol.keys import workload_name
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
@@ -42,10 +42,9 @@ from weaveipam.core.protocol.requests.status import (
     Status,
 )
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.check.cluster import Finding, audit_nothing
 from weaveipam.daemon.check.network import inspect_members, new_inspection
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.check import AUDIT, find_restarting, get_finder
+from weaveipam.daemon.http.check import FINDINGS
 from weaveipam.daemon.http.documents import (
     allocation_document,
     finding_document,
@@ -239,7 +238,7 @@ class _Handlers:
             async for page in self._fetch_pages(peers, replace(query, limit=PAGE), params["wait"]):
                 yield page
 
-        findings = await request.app.get(AUDIT, audit_nothing)(read)
+        findings = await request.app[FINDINGS].cluster.audit(read)
         return as_json([*map(_finding_to_json, findings)])
 
     async def _inspect_cluster(
@@ -248,7 +247,7 @@ class _Handlers:
         query = GetReport(check=True, inspection=inspection)
         replies, findings = await asyncio.gather(
             inspect_members(self.ask, AskMembers(query, wait_s=wait_s)),
-            get_finder(request)(cached=inspection.depth is Depth.LAST),
+            request.app[FINDINGS].scan(cached=inspection.depth is Depth.LAST),
         )
         if isinstance(replies, Refusal):
             return await reply(replies)
@@ -264,7 +263,7 @@ class _Handlers:
             findings=[*map(_finding_to_json, findings)],
         )
         if suspects := restart_suspects(document):
-            document["restarting"] = sorted(await find_restarting(request, suspects))
+            document["restarting"] = sorted(await request.app[FINDINGS].cluster.find_restarting(suspects))
         me = (await expect_response(self.ask, GetStatus(()), Status)).peer
         full = await self._pools_without_free_addresses(replies)
         listed = await expect_response(self.ask, GetPools(tuple({pool["name"] for pool in full})), PoolList)
@@ -460,14 +459,8 @@ def _pool_document(total: PoolCount, owners: Sequence[tuple[Peer, PoolCount]]) -
     }
 
 
-def _finding_to_json(finding: Finding) -> responses.KubernetesFinding:
-    return {
-        **problem_document(finding.problem),
-        "cure": finding.cure,
-        "cause": finding.cause,
-        "nodes": list(finding.nodes),
-        "services": list(finding.services),
-    }
+def _finding_to_json(finding: ClusterProblem) -> responses.KubernetesFinding:
+    return {**finding.document(), "cure": finding.advice or "", "cause": finding.summary}
 
 
 def _report_document(peer: Peer, report: MemberReport, *, has_probes: bool) -> responses.MemberReport:

@@ -11,18 +11,13 @@ from typing import NamedTuple
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests import Ask, Response
+from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.daemon.check.cluster import (
-    Audit,
-    Find,
-    FindRestarting,
-    audit_nothing,
-    find_none_restarting,
-    find_nothing,
+    ClusterChecks,
 )
 from weaveipam.daemon.http.announcements import PollAnnouncements, Preview, without_kubernetes
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
-from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
@@ -35,7 +30,6 @@ from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.services.host_ports import host_port_conflicts
 from weaveipam.daemon.kubernetes.services.preview import preview
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
-from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
 from weaveipam.daemon.tasks import Work, run_in_background
 from weaveipam.daemon.transport.advertise import AdvertisedEndpoint
@@ -50,18 +44,19 @@ class KubernetesParts(NamedTuple):
     The defaults are for a daemon that runs without `--kubernetes`.
     """
 
+    allocate: Callable[[Allocate], Awaitable[Response]]
+    """Serves a client's allocation request, with the help of the Service ledger if necessary."""
     pods: PodCache | None = None
     announcements: PollAnnouncements = without_kubernetes
     findings: Callable[[], Iterable[Problem]] = tuple
     """Returns the problems with this daemon's Node, for `weaveipam check`."""
     tasks: Callable[[], dict[str, Work]] = dict
     """Returns the tasks that change the node's state, by name. Run them only while the driver is running."""
-    find: Find = find_nothing
-    """Scans the whole cluster for problems, through the API server."""
+    checks: ClusterChecks | None = None
+    count_unannounced: Callable[[], int | None] = lambda: None
+    """Returns the number of Service addresses that no node announces, or None if it is unknown."""
     note_revision: Callable[[], None] | None = None
     """The callback for `Driver.on_revision`."""
-    audit: Audit = audit_nothing
-    find_restarting: FindRestarting = find_none_restarting
     preview: Preview | None = None
     hand_over: Callable[[], Awaitable[None]] | None = None
     """Delays a requested exit while Service addresses move away."""
@@ -81,13 +76,12 @@ async def start_kubernetes(
     ask: Ask,
     report: Callable[[Report], None],
     advertised: AdvertisedEndpoint,
-    metrics: Metrics,
     keys: SharedKeys | None,
 ) -> KubernetesParts:
     """Opens the API client, and watches pods and Services until `stack` is closed."""
     config = reloader.running
     if not config.kubernetes:
-        return KubernetesParts()
+        return KubernetesParts(allocate=ask)
     client = await stack.enter_async_context(Client(from_pod(os.environ)))
     node = NodeWatch(client, config.name, config.data_dir, ask, report)
     last_uid = stored_node_uid(config.data_dir)
@@ -105,11 +99,8 @@ async def start_kubernetes(
     node.on_change = pods.on_change = services.wake
     advertised.is_service_address = services.has
     checker = Checker(client, keys, ask, services.announcing, refreshes_fast=config.preset == "test")
-    checker.acknowledged = reloader.acknowledged
     stack.callback(checker.close)
-    metrics.count_unannounced, metrics.count_findings = services.outages, checker.counts
     ledger = LedgerWriter(client, config.name, ask)
-    metrics.allocate = ledger.allocate
     run_in_background(stack, pods.follow(), "pods of kubernetes")
     run_in_background(stack, services.follow(), "services of kubernetes")
 
@@ -134,14 +125,14 @@ async def start_kubernetes(
         ledger.wake()
 
     return KubernetesParts(
+        ledger.allocate,
         pods,
         services.poll,
         findings,
         tasks,
-        checker.find,
+        checker,
+        services.outages,
         note_revision,
-        AddressAudit(client, ask).run,
-        checker.find_restarting,
         partial(preview, client, services.read_view),
         services.hand_over,
     )

@@ -52,4 +52,4 @@ async def test_only_lasting_problems_are_reported(any_kubeconfig: Path) -> None:
         (finding,) = await AddressAudit(client, ask, settle_s=0).run(read)
 
     assert ("unallocated-ip", ("n1",)) == (finding.kind, finding.nodes)
-    assert finding.cause.endswith(": 10.32.0.4 of pod default/lost on n1.")
+    assert finding.summary.endswith(": 10.32.0.4 of pod default/lost on n1.")

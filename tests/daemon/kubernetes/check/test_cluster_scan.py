@@ -24,15 +24,16 @@ from simulations.testbeds.installation import MANIFESTS, NAMESPACE, apply, insta
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from support.pod_states import CRASHING, CREATING, IMAGE, LONG_AGO, NO_IMAGE, RUNNING, set_node, set_pod
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.documents import OUTAGE_S
 from weaveipam.config.config import load
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import in_background
 from weaveipam.core.protocol.effects import Report
+from weaveipam.core.protocol.findings import without_symptoms
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import Endpoint, MemberState
-from weaveipam.daemon.check.cluster import Finding
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, enforcement, nodes, sandboxes, scale_down, services
 from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
@@ -75,17 +76,21 @@ class Site:
     admin: Client
     daemon: Client
 
-    async def scan_cluster(self, members: Members = ONE, keys: SharedKeys | None = None) -> list[Finding]:
+    async def scan_cluster(
+        self, members: Members = ONE, keys: SharedKeys | None = None
+    ) -> list[ClusterProblem]:
         """The findings of a daemon."""
         return await scan_cluster(self.daemon, keys, members, PATIENCE_S)
 
-    async def only(self, kind: str, words: str, members: Members = ONE) -> Finding:
+    async def only(self, kind: str, words: str, members: Members = ONE) -> ClusterProblem:
         """Waits until there is one finding, with these words. The server's cache of pods can lag."""
 
-        def matches(found: list[Finding]) -> bool:
+        def matches(found: list[ClusterProblem]) -> bool:
             return [kind] == [finding.kind for finding in found] and words in found[0].detail
 
-        found: list[Finding] = await async_wait_until(lambda: self.scan_cluster(members), accept=matches)
+        found: list[ClusterProblem] = await async_wait_until(
+            lambda: self.scan_cluster(members), accept=matches
+        )
         return found[0]
 
     async def lease(self, renewed: str | None = None, holder: str = "c") -> None:
@@ -159,7 +164,7 @@ async def test_a_cluster_may_have_no_controller(site: Site) -> None:
     """A missing controller is reported only if it has left a Lease behind, or a Service is waiting for it."""
     await site.admin.delete(DEPLOYMENTS, NAME, NAMESPACE)
     await site.lease(LONG_AGO)
-    assert f"delete lease {NAME}" in (await site.only("controller-down", "there is no Deployment")).cure
+    assert f"delete lease {NAME}" in (await site.only("controller-down", "there is no Deployment")).detail
     await site.admin.delete(LEASES, NAME, NAMESPACE)
     assert [] == await site.scan_cluster()
 
@@ -246,7 +251,9 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
     (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True))
     assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
 
-    await site.admin.patch(SERVICES, "web", json.loads(finding.cure.split("'")[1]), "default", part="status")
+    await site.admin.patch(
+        SERVICES, "web", json.loads(str(finding.advice).split("'")[1]), "default", part="status"
+    )
     assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True)) == []
     web = await site.admin.get(SERVICES, "web", "default")
     assert web["status"]["loadBalancer"]["ingress"][0]["ip"] == "192.0.2.9"
@@ -274,7 +281,7 @@ def test_services_with_one_reason_are_one_finding() -> None:
     found = list(services.findings(ControllerState(has_leader=True), pending, NAMESPACE))
 
     assert [9, 1, 1, 1, 1, 5, 1] == [len(finding.services) for finding in found]
-    assert not any("`x" in finding.cure for finding in found)
+    assert not any("`x" in str(finding.advice) for finding in found)
     assert ("n/unseen",) == found[-1].services
 
 
@@ -304,7 +311,7 @@ async def test_the_key_comes_back(site: Site, tmp_path: Path) -> None:
         if content is not None:
             await site.admin.create(SECRETS, {"metadata": {"name": SECRET}, **content}, NAMESPACE)
         (finding,) = await site.scan_cluster(keys=keys)
-        assert ("key-missing", content is not None) == (finding.kind, "delete secret" in finding.cure)
+        assert ("key-missing", content is not None) == (finding.kind, "delete secret" in str(finding.advice))
     assert [] == await site.scan_cluster(keys=None), "daemons with a key file need no Secret"
 
     await site.admin.create(SECRETS, {"metadata": {"name": SECRET}}, NAMESPACE)
@@ -406,8 +413,8 @@ async def test_an_invalid_token_needs_a_restart(site: Site) -> None:
     async with Client(replace(site.daemon.access, token="expired")) as client:  # noqa: S106 - no secret
         (finding,) = await scan_cluster(client, None, ONE, PATIENCE_S)
 
-    assert "(401)" in finding.cause
-    assert finding.cure.startswith("Run `kubectl -n kube-system rollout restart daemonset/weaveipam ")
+    assert "(401)" in finding.summary
+    assert str(finding.advice).startswith("Run `kubectl -n kube-system rollout restart daemonset/weaveipam ")
 
 
 async def test_the_advice_follows_the_node(site: Site) -> None:
@@ -419,14 +426,16 @@ async def test_the_advice_follows_the_node(site: Site) -> None:
     await site.admin.patch(DEPLOYMENTS, NAME, {"spec": {"replicas": 0}}, NAMESPACE)
     await site.lease(holder="")
     silent, down = await site.scan_cluster(members)
-    assert ("controller-down", False) == (down.kind, "kubectl" in silent.cure)
+    assert ("controller-down", False) == (down.kind, "kubectl" in str(silent.advice))
 
     await site.admin.patch(NODES, "b", {"spec": {"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]}})
     tainted = (await site.scan_cluster(members))[0]
     await site.admin.delete(NODES, "b")
     for finding in (tainted, (await site.scan_cluster(members))[0]):
-        assert finding.cure.startswith("First check the console")
-        assert finding.cure.endswith("Only if the host is permanently down, run `weaveipam peer remove b`.")
+        assert str(finding.advice).startswith("First check the console")
+        assert str(finding.advice).endswith(
+            "Only if the host is permanently down, run `weaveipam peer remove b`."
+        )
 
 
 async def test_a_skipped_release_is_named(site: Site) -> None:
@@ -435,7 +444,7 @@ async def test_a_skipped_release_is_named(site: Site) -> None:
 
     finding = await site.only("no-answer", "0.2.0 on b", members)
 
-    assert finding.cure.startswith("Upgrade the older daemons")
+    assert str(finding.advice).startswith("Upgrade the older daemons")
 
 
 async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
@@ -448,9 +457,9 @@ async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
     gone, earlier = await site.scan_cluster(Members(frozenset(("a", *names)), names, ("a#01",), ("z",)))
 
     assert (*names, "z") == gone.nodes
-    assert names[-1] not in gone.cure
-    assert "5 more members" in gone.cause
-    assert "`weaveipam peer remove a#01`" in earlier.cure
+    assert names[-1] not in str(gone.advice)
+    assert "5 more members" in gone.summary
+    assert "`weaveipam peer remove a#01`" in str(earlier.advice)
 
 
 async def test_a_node_that_never_had_a_daemon(site: Site) -> None:
@@ -538,11 +547,11 @@ async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
 
     stuck = await stuck_pods(site, "new", "rebooted")
     (found,) = sandboxes.findings(stuck, (), NAMESPACE)
-    assert found.cause.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}")
-    assert "cniBinDir" in found.cure
-    assert [] == [*sandboxes.findings(stuck, {"a"}, NAMESPACE)]
-    (crashed,) = sandboxes.with_symptoms([found._replace(kind="no-answer")], stuck)
-    assert (sandboxes.POD_STUCK,) == crashed.symptoms
+    assert found.summary.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}")
+    assert "cniBinDir" in str(found.advice)
+    crashed = replace(found, kind="no-answer")
+    (symptom,) = sandboxes.findings(stuck, [crashed], NAMESPACE)
+    assert (sandboxes.POD_STUCK, []) == (symptom.kind, without_symptoms([symptom], [crashed]))
 
 
 async def test_a_new_or_rebooted_node_has_no_stuck_pods(site: Site) -> None:
@@ -578,7 +587,7 @@ def test_the_advice_follows_the_failing_plugin(plugin: str, error: str, advice: 
     message = f'error adding pod to CNI network "weaveipam": plugin type="{plugin}" failed (add): {error}'
     (found,) = sandboxes.findings([sandboxes.StuckPod("n/p", "a", message)], (), NAMESPACE)
 
-    assert advice in found.cure
+    assert advice in str(found.advice)
 
 
 async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
@@ -591,7 +600,7 @@ async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
     )
     await wait_for_sandbox(site, "new", ("FailedCreatePodSandBox", message))
     (found,) = sandboxes.findings(await stuck_pods(site, "new"), (), NAMESPACE)
-    assert found.cause.endswith(error)
+    assert found.summary.endswith(error)
 
 
 async def test_an_add_on_ignores_other_networks(site: Site) -> None:
@@ -613,7 +622,7 @@ async def test_a_missing_right_is_a_finding(site: Site) -> None:
     found = await async_wait_until(site.scan_cluster, accept=lambda found: found[0].kind == UNCHECKED)
 
     assert [UNCHECKED, "cluster-object-missing"] == [finding.kind for finding in found]
-    assert found[0].cure.startswith("Apply the manifests")
+    assert str(found[0].advice).startswith("Apply the manifests")
 
 
 async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
@@ -625,7 +634,7 @@ async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
         async with Client(access, 10 * PATIENCE_S) as client, asyncio.timeout(PATIENCE_S):
             unchecked, silent = await scan_cluster(client, None, Members(frozenset("ab"), ("b",)), 0.2)
 
-    assert (UNCHECKED, True) == (unchecked.kind, "no response within 0.2 s" in unchecked.cause)
+    assert (UNCHECKED, True) == (unchecked.kind, "no response within 0.2 s" in unchecked.summary)
     assert not re.search("taint|delete|remove|Start", silent.detail)
 
 

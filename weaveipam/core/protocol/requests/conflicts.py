@@ -42,6 +42,9 @@ class ResolveConflict:
 class GetCheck:
     """Lists all problems that this daemon can detect."""
 
+    for_metrics: bool = False
+    """Whether to keep symptoms, and to skip the audit of the pools and the states of the members."""
+
 
 class UnallocatedPod(NamedTuple):
     """A running pod whose address belongs to a pool, but is not allocated to the pod."""

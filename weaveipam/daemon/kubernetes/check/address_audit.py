@@ -12,12 +12,13 @@ import asyncio
 from collections.abc import Iterator, Sequence
 
 from ring.address import format_address
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import Finding, ReadAllocations
+from weaveipam.daemon.check.cluster import ReadAllocations, make_problem
 from weaveipam.daemon.kubernetes.check.address_comparison import AddressComparison, Suspect, is_duplicate
 from weaveipam.daemon.kubernetes.check.address_users import is_current, list_uses
 from weaveipam.daemon.kubernetes.check.cluster_scan import api_failure_finding
@@ -43,7 +44,7 @@ class AddressAudit:
         self._settle_s = settle_s
         self._running = asyncio.Lock()
 
-    async def run(self, read: ReadAllocations) -> list[Finding]:
+    async def run(self, read: ReadAllocations) -> list[ClusterProblem]:
         """Runs an audit and returns its findings. An API server failure is returned as a finding too."""
         async with self._running:
             try:
@@ -110,7 +111,7 @@ class AddressAudit:
         return None
 
 
-def _make_findings(suspects: Sequence[Suspect]) -> Iterator[Finding]:
+def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
     """Yields one finding for each duplicate IP, and one for all unallocated addresses on each node."""
     unallocated: dict[str, list[str]] = {}
     for suspect in suspects:
@@ -126,11 +127,11 @@ def _make_findings(suspects: Sequence[Suspect]) -> Iterator[Finding]:
             "is, and recreate the other pods or Services."
         )
         cause = f"Kubernetes reports {address} for {listed([*map(str, suspect.uses)])}."
-        yield Finding(DUPLICATE, cure, cause, tuple(sorted({use.node for use in suspect.uses} - {""})))
+        yield make_problem(DUPLICATE, cause, cure, tuple(sorted({use.node for use in suspect.uses} - {""})))
     for node, uses in sorted(unallocated.items()):
         cure = (
             f"Recreate these {'pods' if node else 'Services'}. If another IPAM has assigned the addresses, "
             "import them or exclude them from the pool."
         )
         cause = f"Addresses are in use but not allocated, so they can be assigned again: {listed(uses)}."
-        yield Finding(UNALLOCATED, cure, cause, (node,) if node else ())
+        yield make_problem(UNALLOCATED, cause, cure, (node,) if node else ())

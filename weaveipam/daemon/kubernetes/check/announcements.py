@@ -8,11 +8,13 @@ The daemon uses its own election result, so the finding depends on neither the c
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.responses import Announcement
 from weaveipam.core.protocol.findings import FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
 from weaveipam.daemon.kubernetes.services.outages import ROUTES_PROCESS, AnnouncementState
 from weaveipam.kube.client import Client, Object
@@ -25,14 +27,14 @@ _CLEAR = (
 )
 
 
-async def announcement_findings(client: Client, announcing: AnnouncementState) -> list[Finding]:
+async def announcement_findings(client: Client, announcing: AnnouncementState) -> list[ClusterProblem]:
     """Returns the findings about Services that no node announces. API client errors propagate."""
     if announcing.is_forbidden:
         return await _unwatched_findings(client)
     return _outage_findings(announcing.outages)
 
 
-def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
+def _outage_findings(outages: Sequence[Announcement]) -> list[ClusterProblem]:
     """Returns one finding for each reason, starting with the reason that affects the most Services."""
     by_reason: dict[str, list[Announcement]] = {}
     for entry in outages:
@@ -40,7 +42,7 @@ def _outage_findings(outages: Sequence[Announcement]) -> list[Finding]:
     groups = sorted(by_reason.items(), key=lambda group: len(_services(group[1])), reverse=True)
     cure = "Run `weaveipam announcements` to see each address."
     findings = [
-        _finding(_services(entries), why, cure)._replace(causes=_causes(why, entries))
+        replace(_finding(_services(entries), why, cure), causes=_causes(why, entries))
         for why, entries in groups[:FINDINGS_MAX]
     ]
     if rest := [entry for _, entries in groups[FINDINGS_MAX:] for entry in entries]:
@@ -59,7 +61,7 @@ def _causes(why: str, entries: Sequence[Announcement]) -> tuple[Reference, ...]:
     return tuple(Reference("address-not-announced", entry["address"]) for entry in entries)
 
 
-async def _unwatched_findings(client: Client) -> list[Finding]:
+async def _unwatched_findings(client: Client) -> list[ClusterProblem]:
     """
     Returns the finding for a daemon that lacks permission to watch Services, and so runs no election.
 
@@ -76,6 +78,6 @@ async def _unwatched_findings(client: Client) -> list[Finding]:
     return [_finding(names, why, f"{ENABLE} {_CLEAR}")] if names else []
 
 
-def _finding(names: Sequence[str], why: str, cure: str) -> Finding:
+def _finding(names: Sequence[str], why: str, cure: str) -> ClusterProblem:
     cause = f"No node announces {'Services' if names[1:] else 'Service'} {listed(names)}: {why}."
-    return Finding(SERVICE_UNANNOUNCED, cure, cause, services=tuple(names))
+    return make_problem(SERVICE_UNANNOUNCED, cause, cure, services=tuple(names))

@@ -14,14 +14,15 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
-from weaveipam.config.acknowledged import is_acknowledged
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.check.cluster import Finding
-from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, api_failure_finding, scan_cluster
+from weaveipam.daemon.check.cluster import ClusterChecks, ReadAllocations
+from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
+from weaveipam.daemon.kubernetes.check.cluster_scan import Members, api_failure_finding, scan_cluster
 from weaveipam.daemon.kubernetes.check.nodes import read_restarting
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.scale_down import read_departing
@@ -60,7 +61,7 @@ RESTARTING_TIMEOUT_S = 2.0
 """The timeout for finding the members that are restarting, in seconds."""
 
 
-class Checker:
+class Checker(ClusterChecks):
     """
     Runs and caches the cluster scans of one daemon. There are no findings while the daemon is not ready.
 
@@ -81,18 +82,17 @@ class Checker:
         *,
         refreshes_fast: bool = False,
     ) -> None:
-        self.acknowledged: Callable[[], Collection[str]] = tuple
-        """Returns the current value of the option `acknowledged_findings`."""
+        self._audit = AddressAudit(client, ask)
         self._client = client
         self._keys = keys
         self._ask = ask
         self._announcing = announcing
         self._metrics_s, self._web_ui_s = (1.0, 1.0) if refreshes_fast else (METRICS_S, WEB_UI_S)
-        self._findings: Sequence[Finding] = ()
+        self._findings: Sequence[ClusterProblem] = ()
         self._scanned_at = -math.inf
         """When the scan that produced `_findings` started."""
-        self._counts: dict[str, int] | None = None
-        self._has_counted = False
+        self._exported: Sequence[ClusterProblem] | None = None
+        self._was_scraped = False
         self._has_node: dict[str, bool] = {}
         """Whether each member that sorts before this daemon has a Node, by member name."""
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -102,7 +102,7 @@ class Checker:
         for task in self._tasks.values():
             task.cancel()
 
-    async def find(self, *, cached: bool = False) -> Sequence[Finding]:
+    async def scan(self, *, cached: bool) -> Sequence[ClusterProblem]:
         """Scans the cluster and returns the findings. With `cached`, a recent result is sufficient."""
         if not cached:
             return await self._scan()
@@ -115,7 +115,7 @@ class Checker:
         return self._findings
 
     async def find_restarting(self, suspects: Collection[str]) -> Collection[str]:
-        """Implements `FindRestarting`. No member gets a grace period if the API server does not respond."""
+        """Returns the restarting members. None gets a grace period if the API server does not respond."""
         member_list = await self._ask(GetMembers())
         names: set[str] = set()
         if isinstance(member_list, MemberList):
@@ -125,16 +125,20 @@ class Checker:
                     names |= await read_departing(self._client, member_list.members)
         return names
 
-    def counts(self) -> dict[str, int] | None:
+    async def audit(self, read: ReadAllocations) -> Sequence[ClusterProblem]:
+        """Runs an address audit."""
+        return await self._audit.run(read)
+
+    def scan_for_metrics(self) -> Sequence[ClusterProblem] | None:
         """
-        Returns the number of findings of each kind in the last scan for the metrics, without waiting.
+        Returns the findings of the last scan for the metrics, without waiting.
 
         Schedules the next scan unless one is scheduled. The result is None if this daemon is not a
         reporter, or until its first scan has finished.
         """
         if self._is_idle("metrics"):
-            self._tasks["metrics"] = start_task(self._refresh_counts(), "check for metrics")
-        return self._counts
+            self._tasks["metrics"] = start_task(self._refresh_metrics(), "check for metrics")
+        return self._exported
 
     def _is_idle(self, name: str) -> bool:
         return name not in self._tasks or self._tasks[name].done()
@@ -142,28 +146,23 @@ class Checker:
     async def _refresh(self) -> None:
         await self._scan()
 
-    async def _refresh_counts(self) -> None:
-        if not self._has_counted:
-            self._has_counted = True
-            await self._count()
+    async def _refresh_metrics(self) -> None:
+        if not self._was_scraped:
+            self._was_scraped = True
+            await self._scan_if_reporter()
         await asyncio.sleep(self._metrics_s)
-        await self._count()
+        await self._scan_if_reporter()
 
-    async def _count(self) -> None:
-        if await self._is_reporter():
-            kinds = [kind for finding in await self._scan() for kind in (finding.kind, *finding.symptoms)]
-            self._counts = {kind: kinds.count(kind) for kind in KINDS}
-        else:
-            self._counts = None
+    async def _scan_if_reporter(self) -> None:
+        self._exported = await self._scan() if await self._is_reporter() else None
 
-    async def _scan(self) -> Sequence[Finding]:
+    async def _scan(self) -> Sequence[ClusterProblem]:
         """Runs a scan and caches its findings, unless a scan that started later has already finished."""
         began_at = time.monotonic()
         if (members := await self._read_members()) is None:
             self._findings, self._scanned_at = (), -math.inf
             return ()
         findings = await scan_cluster(self._client, self._keys, members, announcing=self._announcing())
-        findings = [it for it in findings if not is_acknowledged(self.acknowledged(), it.kind, it.subject)]
         if began_at > self._scanned_at:
             self._findings, self._scanned_at = findings, began_at
         return findings

@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Concatenate, NamedTuple, ParamSpec, TypeVar
 
-from weaveipam.core.protocol.findings import NO_ANSWER, SERVICE_UNANNOUNCED
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.core.protocol.findings import NO_ANSWER
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import UPGRADE_ADVICE, describe_incompatible, listed
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check import enforcement, migration, nodes, objects, sandboxes, services
 from weaveipam.daemon.kubernetes.check.announcements import announcement_findings
 from weaveipam.daemon.kubernetes.check.controller import APPLY, NAME, ControllerState, read_controller
@@ -38,13 +40,6 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 UNCHECKED = "kubernetes-unchecked"
-KINDS = (
-    *(services.CONTROLLER_DOWN, services.PENDING, nodes.DAEMON_MISSING),
-    *(objects.KEY_MISSING, objects.OBJECT_MISSING, objects.NOT_APPLIED, enforcement.POLICIES, UNCHECKED),
-    *(migration.PENDING, SERVICE_UNANNOUNCED, sandboxes.POD_STUCK),
-    *(services.SERVICE_DEGRADED, services.FINALIZER_LEFT),
-)
-"""The kinds of findings that a scan can produce, except `NO_ANSWER`."""
 SCAN_TIMEOUT_S = 8.0
 """The timeout of a scan, in seconds."""
 _NO_OUTAGES = AnnouncementState()
@@ -96,7 +91,7 @@ async def scan_cluster(
     members: Members,
     limit_s: float = SCAN_TIMEOUT_S,
     announcing: AnnouncementState = _NO_OUTAGES,
-) -> list[Finding]:
+) -> list[ClusterProblem]:
     """
     Runs all checks and returns their findings, with causes ordered before their possible consequences.
 
@@ -141,28 +136,24 @@ async def scan_cluster(
         ),
         *excluded.result(),
     ]
-    explained_nodes = {name for finding in node_findings for name in finding.nodes}
     return [
         *_failure_findings(checks.failures, namespace),
         *_incompatible_findings(members.incompatible),
-        *_add_pending_removals(
-            [*sandboxes.with_symptoms(node_findings, stuck.result()), *_earlier_identity_findings(members)],
-            members,
-        ),
-        *sandboxes.findings(stuck.result(), explained_nodes, namespace),
+        *_add_pending_removals([*node_findings, *_earlier_identity_findings(members)], members),
+        *sandboxes.findings(stuck.result(), node_findings, namespace),
         *services.findings(controller.result(), balanced.result().pending, namespace),
         *balanced.result().warnings,
         *(finding for task in others for finding in task.result()),
     ]
 
 
-def api_failure_finding(cause: str) -> Finding:
+def api_failure_finding(cause: str) -> ClusterProblem:
     """Returns the finding for a check that could not run because an API request failed or timed out."""
     cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
-    return Finding(UNCHECKED, cure, cause)
+    return make_problem(UNCHECKED, cause, cure)
 
 
-def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterator[Finding]:
+def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterator[ClusterProblem]:
     """Yields a finding for the checks that could not run. `failures` has their errors, by check name."""
     if not failures:
         return
@@ -173,21 +164,21 @@ def _failure_findings(failures: dict[str, Exception], namespace: str) -> Iterato
             f"Run `kubectl -n {namespace} rollout restart daemonset/{DAEMON_SET} deployment/{NAME}`, because "
             "the pod's token is no longer valid, as happens when its ServiceAccount is re-created."
         )
-        yield Finding(UNCHECKED, cure, cause)
+        yield make_problem(UNCHECKED, cause, cure)
     elif all(isinstance(error, ForbiddenError) for error in failures.values()):
-        yield Finding(UNCHECKED, f"{APPLY}, because the daemons lack an RBAC permission.", cause)
+        yield make_problem(UNCHECKED, cause, f"{APPLY}, because the daemons lack an RBAC permission.")
     else:
         yield api_failure_finding(cause)
 
 
-def _incompatible_findings(releases: Mapping[str, str]) -> Iterator[Finding]:
+def _incompatible_findings(releases: Mapping[str, str]) -> Iterator[ClusterProblem]:
     """Yields a finding if a rollout has skipped a release. `releases` is `Members.incompatible`."""
     if releases:
         cause = f"The cluster is partitioned, because {describe_incompatible(releases)}."
-        yield Finding(NO_ANSWER, f"{UPGRADE_ADVICE.capitalize()}.", cause, tuple(releases))
+        yield make_problem(NO_ANSWER, cause, f"{UPGRADE_ADVICE.capitalize()}.", tuple(releases))
 
 
-def _earlier_identity_findings(members: Members) -> Iterator[Finding]:
+def _earlier_identity_findings(members: Members) -> Iterator[ClusterProblem]:
     """Yields a finding if members have earlier identities that were never removed."""
     if not members.earlier_identities:
         return
@@ -203,10 +194,10 @@ def _earlier_identity_findings(members: Members) -> Iterator[Finding]:
     )
     identities = listed(members.earlier_identities)
     cause = f"An earlier identity, such as one left by a lost disk, was never removed: {identities}."
-    yield Finding(NO_ANSWER, cure, cause, names)
+    yield make_problem(NO_ANSWER, cause, cure, names)
 
 
-def _add_pending_removals(findings: list[Finding], members: Members) -> Iterator[Finding]:
+def _add_pending_removals(findings: list[ClusterProblem], members: Members) -> Iterator[ClusterProblem]:
     """
     Yields the findings, and mentions any pending removals in the first finding about unreachable members.
 
@@ -219,7 +210,11 @@ def _add_pending_removals(findings: list[Finding], members: Members) -> Iterator
                 f"The removal of {listed(removals)} is decided, but the addresses cannot be freed until this "
                 "is resolved."
             )
-            yield finding._replace(cause=f"{finding.cause} {note}", nodes=(*finding.nodes, *removals))
+            yield replace(
+                finding,
+                detail=f"{finding.summary} {note} {finding.advice}",
+                nodes=(*finding.nodes, *removals),
+            )
             removals = ()
         else:
             yield finding

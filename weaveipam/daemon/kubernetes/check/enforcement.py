@@ -10,7 +10,8 @@ The functions in this module propagate the errors of the API client.
 
 from __future__ import annotations
 
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.pods import read_pods
 from weaveipam.kube import policies
@@ -22,7 +23,7 @@ _FLANNEL, _CALICO = "flannel.alpha.coreos.com/", "projectcalico.org/"
 """The prefixes of the Node annotations of Flannel and Calico. Canal sets both."""
 
 
-async def policy_findings(client: Client, daemons: Object | None) -> list[Finding]:
+async def policy_findings(client: Client, daemons: Object | None) -> list[ClusterProblem]:
     """Returns at most one finding, which covers all NetworkPolicies that are not enforced."""
     namespace = client.access.namespace
     enforcement = policies.enforcement_of(daemons) if daemons else policies.Enforcement()
@@ -37,10 +38,10 @@ async def policy_findings(client: Client, daemons: Object | None) -> list[Findin
     what = "1 NetworkPolicy has" if policy_count == 1 else f"{policy_count} NetworkPolicy objects have"
     where = " on switched nodes" if enforcement.is_migrating else ""
     cure = policies.advice(namespace, migrating=enforcement.is_migrating)
-    return [Finding(POLICIES, f"{cure}.", f"{what} no effect{where}, because no enforcer is enabled.")]
+    return [make_problem(POLICIES, f"{what} no effect{where}, because no enforcer is enabled.", f"{cure}.")]
 
 
-async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[Finding]:
+async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) -> list[ClusterProblem]:
     """Returns a finding if our enforcer, kube-router, is not ready everywhere or runs on the wrong nodes."""
     namespace = client.access.namespace
     enforcer = await get_or_none(client, DAEMON_SETS, policies.ENFORCER, namespace)
@@ -51,7 +52,7 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
         elif enforcement.is_migrating:
             cure = "Upgrade the chart. With Kustomize, list the component migration after network-policy."
             cause = "kube-router also runs on unswitched nodes, where it bypasses the old network's policies."
-            return [Finding(POLICIES, cure, cause)]
+            return [make_problem(POLICIES, cause, cure)]
         unprotected -= enforcer["status"]["numberReady"]
         if unprotected > 0:  # expected during a rollout, and on a new node
             unprotected -= sum(pod.is_in_replacement for pod in await read_pods(client, policies.ENFORCER))
@@ -60,7 +61,7 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
     pods = f"-l app.kubernetes.io/name={policies.ENFORCER}"
     cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
     cause = f"kube-router is not ready on {unprotected} of the nodes, so pods there can be unprotected."
-    return [Finding(POLICIES, cure, cause)]
+    return [make_problem(POLICIES, cause, cure)]
 
 
 async def _is_old_network_flannel(client: Client) -> bool:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.values import Pool
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.kube.client import NODES, PODS, Client, Object
 from weaveipam.kube.migration import LABEL, is_migrating
 from weaveipam.kube.objects import only_identity
@@ -17,7 +18,7 @@ PENDING = "migration-pending"
 
 async def migration_findings(
     client: Client, daemons: Object | None, pools: Collection[Pool]
-) -> list[Finding]:
+) -> list[ClusterProblem]:
     """
     Returns a finding while a migration has nodes or pods left to move. API client errors propagate.
 
@@ -41,7 +42,7 @@ async def migration_findings(
             "set podNetwork.cniConfDir and podNetwork.cniBinDir to the container runtime's directories."
         )
     cause = f"Still on the old network: {_format_count(nodes, 'node')} and {_format_count(pods, 'pod')}."
-    return [Finding(PENDING, cure, cause)]
+    return [make_problem(PENDING, cause, cure)]
 
 
 def _name_if_unmigrated(pod: Object, pools: Collection[Pool]) -> str:

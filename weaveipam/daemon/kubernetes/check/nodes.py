@@ -14,11 +14,12 @@ from enum import Enum, auto
 from functools import partial
 from typing import NamedTuple
 
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import NO_ANSWER
 from weaveipam.core.protocol.requests.status import MemberView
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, is_pod_network
 from weaveipam.daemon.kubernetes.check.pods import REPLACEMENT_S, Phase, PodState, advice, read_pods
 from weaveipam.kube.client import NODES, Client, Object
@@ -130,7 +131,7 @@ async def read_newcomers(client: Client, daemons: Object | None, members: Collec
 
 async def excluded_findings(
     client: Client, daemons: Object | None, members: Collection[str], new_s: float = NEW_NODE_S
-) -> list[Finding]:
+) -> list[ClusterProblem]:
     """
     Returns a finding if the DaemonSet excludes Nodes that have no pod network. API client errors propagate.
 
@@ -152,7 +153,7 @@ async def excluded_findings(
         f"node selector in `kubectl -n {namespace} describe daemonset/{DAEMON_SET}`."
     )
     cause = f"No pod can get a network on {listed(names)}, because the DaemonSet has no pod there."
-    return [Finding(DAEMON_MISSING, cure, cause, names)]
+    return [make_problem(DAEMON_MISSING, cause, cure, names)]
 
 
 def _if_without_network(new_s: float, node: Object) -> Object:
@@ -183,7 +184,7 @@ def findings(
     namespace: str,
     *,
     has_controller: bool,
-) -> Iterator[Finding]:
+) -> Iterator[ClusterProblem]:
     """
     Yields one finding for each group of nodes in the same state, starting with the largest group.
 
@@ -211,11 +212,11 @@ def findings(
             more, uninspected = uninspected, []
         if more:
             cause += f" {len(more)} more members are not responding, and were not inspected."
-        yield Finding(NO_ANSWER if is_member else DAEMON_MISSING, cure, cause, (*names, *more))
+        yield make_problem(NO_ANSWER if is_member else DAEMON_MISSING, cause, cure, (*names, *more))
     if newcomers.without_pod:
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)
         cause = f"The DaemonSet has no pod for {newcomers.without_pod} of its nodes. {_EFFECT}"
-        yield Finding(DAEMON_MISSING, cure, cause)
+        yield make_problem(DAEMON_MISSING, cause, cure)
 
 
 def _diagnose_pods(

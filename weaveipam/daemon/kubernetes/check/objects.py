@@ -6,7 +6,8 @@ The functions in this module propagate the errors of the API client.
 
 from __future__ import annotations
 
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.client import (
@@ -25,7 +26,7 @@ NOT_APPLIED = "pools-not-applied"
 _EFFECT = "so new nodes cannot join."
 
 
-async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]:
+async def key_findings(client: Client, keys: SharedKeys | None) -> list[ClusterProblem]:
     """
     Returns a finding if the Secret cannot give new nodes the cluster's encryption key.
 
@@ -41,32 +42,34 @@ async def key_findings(client: Client, keys: SharedKeys | None) -> list[Finding]
     try:
         content = await secret.read()
     except NotFoundError:
-        return [Finding(KEY_MISSING, f"Run {create}. {recheck}", f"There is no Secret {SECRET}, {_EFFECT}")]
+        return [
+            make_problem(KEY_MISSING, f"There is no Secret {SECRET}, {_EFFECT}", f"Run {create}. {recheck}")
+        ]
     except DamagedError:
-        return [Finding(KEY_MISSING, replace, f"Secret {SECRET} has no valid key, {_EFFECT}")]
+        return [make_problem(KEY_MISSING, f"Secret {SECRET} has no valid key, {_EFFECT}", replace)]
     try:
         await keys.fill_secret(secret, content, Role.MEMBER)
     except ConflictError:
         pass  # another member was faster
     except (ForbiddenError, InvalidError) as error:
         cause = f"Secret {SECRET} lacks the cluster's key, {_EFFECT} This daemon cannot write it: {error}"
-        return [Finding(KEY_MISSING, replace, cause)]
+        return [make_problem(KEY_MISSING, cause, replace)]
     return []
 
 
-async def cluster_findings(client: Client) -> list[Finding]:
+async def cluster_findings(client: Client) -> list[ClusterProblem]:
     """Returns a finding if the cluster's ConfigMap is missing. Members fill in an empty ConfigMap."""
     namespace = client.access.namespace
     if await get_or_none(client, CONFIG_MAPS, OBJECT, namespace) is not None:
         return []
     cure = f"Run `kubectl -n {namespace} create configmap {OBJECT}`."
-    return [Finding(OBJECT_MISSING, cure, f"There is no ConfigMap {OBJECT}, {_EFFECT}")]
+    return [make_problem(OBJECT_MISSING, f"There is no ConfigMap {OBJECT}, {_EFFECT}", cure)]
 
 
-async def pool_findings(client: Client) -> list[Finding]:
+async def pool_findings(client: Client) -> list[ClusterProblem]:
     """Returns one finding with all reasons why the controller has not applied the configured pools."""
     state = await get_or_none(client, CONFIG_MAPS, APPLIED_POOLS, client.access.namespace) or {}
     problems = (state.get("data") or {}).get("problems", "").splitlines()
     cure = "Correct the pools in your values or in config.toml, or remove the obstacle."
     cause = f"The cluster keeps its earlier pools: {'; '.join(problems)}"
-    return [Finding(NOT_APPLIED, cure, cause)] if problems else []
+    return [make_problem(NOT_APPLIED, cause, cure)] if problems else []

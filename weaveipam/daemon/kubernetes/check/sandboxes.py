@@ -10,12 +10,13 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import FINDINGS_MAX, REQUESTS_REFUSED, Reference, one_line
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, is_pod_network, seconds_since
 from weaveipam.daemon.kubernetes.check.pods import Phase
@@ -141,13 +142,18 @@ def _lasting_failure(events: Sequence[_Event], failing_s: float) -> str:
 
 
 def findings(
-    stuck: Sequence[StuckPod], explained_nodes: Collection[str], namespace: str
-) -> Iterator[Finding]:
+    stuck: Sequence[StuckPod], node_findings: Sequence[ClusterProblem], namespace: str
+) -> Iterator[ClusterProblem]:
     """
     Yields a finding for each of the most frequent errors.
 
-    Pods on the `explained_nodes` are omitted, because another finding already says what is wrong there.
+    Pods on the nodes of `node_findings` are only a symptom, because those findings say what is wrong there.
     """
+    explained_nodes = {name for finding in node_findings for name in finding.nodes}
+    stuck_nodes = {pod.node for pod in stuck}
+    for finding in node_findings:
+        if not stuck_nodes.isdisjoint(finding.nodes):
+            yield ClusterProblem(POD_STUCK, "Pods have no network.", causes=(Reference(finding.kind),))
     groups: dict[str, list[StuckPod]] = {}
     for pod in stuck:
         if pod.node not in explained_nodes:
@@ -160,13 +166,9 @@ def findings(
         message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
         cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
         causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
-        yield Finding(POD_STUCK, _advise(pods[0].message, nodes[0], namespace), cause, nodes, causes=causes)
-
-
-def with_symptoms(causes: Sequence[Finding], stuck: Sequence[StuckPod]) -> list[Finding]:
-    """Marks the findings about nodes that have stuck pods, which `findings` omits."""
-    nodes = {pod.node for pod in stuck}
-    return [it if nodes.isdisjoint(it.nodes) else it._replace(symptoms=(POD_STUCK,)) for it in causes]
+        yield make_problem(
+            POD_STUCK, cause, _advise(pods[0].message, nodes[0], namespace), nodes, causes=causes
+        )
 
 
 def _advise(message: str, node: str, namespace: str) -> str:

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.findings import POOL_FULL, Reference
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon.check.cluster import Finding
+from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
@@ -72,7 +73,7 @@ class ServiceProblems(NamedTuple):
     """The problems of the Services that only weaveipam would serve, sorted by Service."""
 
     pending: Sequence[Pending] = ()
-    warnings: Sequence[Finding] = ()
+    warnings: Sequence[ClusterProblem] = ()
     """The findings about Services that are degraded, or that a finalizer keeps."""
 
 
@@ -100,7 +101,7 @@ async def read_problems(client: Client, deletion_s: float = DELETION_S) -> Servi
     return ServiceProblems(pending, list(_summarize(warnings)))
 
 
-def _warning(item: Object, deletion_s: float) -> Finding | None:
+def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:
     """Returns the finding for a Service that is degraded, or whose deletion a leftover finalizer blocks."""
     metadata = item["metadata"]
     name = f"{metadata['namespace']}/{metadata['name']}"
@@ -110,21 +111,21 @@ def _warning(item: Object, deletion_s: float) -> Finding | None:
             return None
         cure = f"If the load balancer that added the finalizer is gone, run `{removal_command(item)}`."
         cause = f"Service {name} is deleted, but the finalizer {finalizers} keeps it and its address."
-        return Finding(FINALIZER_LEFT, cure, cause, services=(name,), subject=name)
+        return make_problem(FINALIZER_LEFT, cause, cure, services=(name,), subject=name)
     if condition := condition_of(item, DEGRADED):
         cause = f"Service {name} is degraded: {condition['message'][:MESSAGE_CHARACTERS_MAX]}"
-        return Finding(SERVICE_DEGRADED, _DEGRADED_CURE, cause, services=(name,), subject=name)
+        return make_problem(SERVICE_DEGRADED, cause, _DEGRADED_CURE, services=(name,), subject=name)
     return None
 
 
-def _summarize(warnings: Sequence[Finding]) -> Iterator[Finding]:
+def _summarize(warnings: Sequence[ClusterProblem]) -> Iterator[ClusterProblem]:
     """Yields the first `REASONS_MAX` findings of each kind, and one that lists the remaining Services."""
     for kind in (FINALIZER_LEFT, SERVICE_DEGRADED):
         of_kind = [finding for finding in warnings if finding.kind == kind]
         yield from of_kind[:REASONS_MAX]
         if rest := tuple(finding.subject for finding in of_kind[REASONS_MAX:]):
             cause = f"More Services have such a problem: {listed(rest)}."
-            yield Finding(kind, "Run `kubectl describe service` for each.", cause, services=rest)
+            yield make_problem(kind, cause, "Run `kubectl describe service` for each.", services=rest)
 
 
 async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:
@@ -140,7 +141,9 @@ async def list_load_balancers(client: Client, keep: Keep) -> list[Object]:
     return [item for item in listing.items if item]
 
 
-def findings(controller: ControllerState, pending: Sequence[Pending], namespace: str) -> Iterator[Finding]:
+def findings(
+    controller: ControllerState, pending: Sequence[Pending], namespace: str
+) -> Iterator[ClusterProblem]:
     """
     Yields one finding for each reason why Services are pending or the controller is down.
 
@@ -153,20 +156,20 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
         cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
             f" {_describe_pending(served)}." if served else ""
         )
-        yield Finding(CONTROLLER_DOWN, controller.cure, cause, services=_names(served))
+        yield make_problem(CONTROLLER_DOWN, cause, controller.cure, services=_names(served))
     elif not controller.cure:
         overdue = [it for it in served if it.reason not in _TRANSIENT or it.pending_s >= LEADER_CHANGE_S]
         yield from _rejection_findings([service for service in overdue if service.reason])
         if unprocessed := [service for service in overdue if not service.reason]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
             cause = f"{_describe_pending(unprocessed)}. The controller has reported no reason."
-            yield Finding(PENDING, cure, cause, services=_names(unprocessed))
+            yield make_problem(PENDING, cause, cure, services=_names(unprocessed))
     if disabled := [service for service in pending if not service.is_enabled]:
         cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."
-        yield Finding(PENDING, ENABLE, cause, services=_names(disabled))
+        yield make_problem(PENDING, cause, ENABLE, services=_names(disabled))
 
 
-def _rejection_findings(services: Sequence[Pending]) -> Iterator[Finding]:
+def _rejection_findings(services: Sequence[Pending]) -> Iterator[ClusterProblem]:
     """Yields the findings for Services that the controller has rejected, most frequent reason first."""
     by_reason: dict[tuple[str, str], list[Pending]] = {}
     for service in services:
@@ -177,10 +180,10 @@ def _rejection_findings(services: Sequence[Pending]) -> Iterator[Finding]:
         message = group[0].message.removesuffix(f". {cure}")[:MESSAGE_CHARACTERS_MAX]
         causes = tuple(Reference(POOL_FULL, pool) for pool in exhausted_pools(group[0].message))
         cause = f"{_describe_pending(group)}: {message}"
-        yield Finding(PENDING, f"{cure}.", cause, services=_names(group), causes=causes)
+        yield make_problem(PENDING, cause, f"{cure}.", services=_names(group), causes=causes)
     if rest := sorted(service for group in groups[REASONS_MAX:] for service in group):
         cure = "See the reasons: `kubectl get events -A --field-selector reason=AllocationFailed`."
-        yield Finding(PENDING, cure, f"{_describe_pending(rest)}.", services=_names(rest))
+        yield make_problem(PENDING, f"{_describe_pending(rest)}.", cure, services=_names(rest))
 
 
 def _names(services: Sequence[Pending]) -> tuple[str, ...]:

@@ -18,7 +18,7 @@ from simulations.testbeds.hosts.relay import Relay
 from weaveipam.config.config import Config
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, STATEFUL_POD_LABEL
-from weaveipam.daemon import set_aside
+from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.storage.store import STORE_NAME, Store
 

@@ -26,6 +26,8 @@ ROUTES_SOCKET_NAME = "net.sock"
 """The file name of the routes process's socket, in the same directory as the API socket."""
 CNI_SOCKET_NAME = "cni.sock"
 """The file name of the CNI socket, in the same directory as the API socket."""
+TOKENS_NAME = "http-tokens.json"
+"""The file name of the named API tokens, in the data directory."""
 
 CNI_VERSIONS = ("0.4.0", "1.1.0")
 """The choices for the highest CNI version in the installed conflist. The first one is the default."""

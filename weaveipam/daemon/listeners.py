@@ -18,6 +18,7 @@ from cni.pods import create_plugin
 from cni.sandboxes import Sandboxes
 from cni.server import CniServer
 from cni.spool import Spool
+from weaveipam.config.options import TOKENS_NAME
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate
@@ -51,7 +52,6 @@ The name of the directory in which the CNI plugin queues DEL calls while the dae
 The symbolic link to that directory, next to the daemon's socket, has the same name.
 """
 TOKEN_NAME = "http.token"  # noqa: S105 - a file name, not a secret
-TOKENS_NAME = "http-tokens.json"
 
 
 class Backend(NamedTuple):

@@ -41,13 +41,13 @@ from weaveipam.core.protocol.records import Born, Left, Record
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.remote import ClaimsRequested
 from weaveipam.core.settings import NodeSettings
-from weaveipam.daemon import set_aside
 from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.check.network import Inspector
 from weaveipam.daemon.claims import ClaimWorker
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage_collector import short_collections
 from weaveipam.daemon.keyring import KeyringEditor, KeyringFile
+from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys

@@ -18,7 +18,7 @@ from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.records import Born, Identity, Leased
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis
-from weaveipam.daemon import set_aside
+from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import LATEST_UID_NAME, UID_NAME
 from weaveipam.daemon.kubernetes.origin import Origin, origin_of_pod, read_origin, write_origin

@@ -4,7 +4,7 @@ Prevents a daemon from using leftover state that belongs to another node or anot
 A host keeps its data directory after `kubeadm reset`, and a cloned disk contains the data directory of the
 original host. A daemon that started from such state would allocate addresses for the wrong cluster, and could
 spread the wrong encryption key. So the state is checked before the daemon opens any socket. If it is left
-over, it is *set aside*, that is, moved into a subdirectory (see `weaveipam.daemon.set_aside`). That
+over, it is *set aside*, that is, moved into a subdirectory (see `set_aside.py`). That
 never happens while a sandbox with one of its addresses exists (see `cni.sandboxes`).
 
 The check compares the state's *origin*, which records where it was last used (see `origin`), with the current
@@ -27,7 +27,7 @@ from weaveipam.core.protocol.codec import cluster_id
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.records import Born, Leased, Left, Record
 from weaveipam.core.protocol.wording import listed
-from weaveipam.daemon import set_aside
+from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.daemon.kubernetes.formation import PAUSE_S, RETRY_S, REVIEW_S
 from weaveipam.daemon.kubernetes.leftover_rules import Action, Evidence, Verdict, judge
 from weaveipam.daemon.kubernetes.node_watch import LATEST_UID_NAME, stored_node_uid

@@ -22,7 +22,7 @@ from weaveipam.system import files
 ORIGIN_NAME = "kubernetes-origin"
 """The file in the data directory that stores the origin."""
 SET_ASIDE_NAME = "set-aside"
-"""The subdirectory whose presence marks the state as left over (see `weaveipam.daemon.set_aside`)."""
+"""The subdirectory whose presence marks the state as left over (see `set_aside.py`)."""
 
 
 class Origin(NamedTuple):

@@ -2,7 +2,7 @@
 Saves the durable allocations of a previous cluster before the daemon stops using that cluster's store.
 
 When a Kubernetes cluster is rebuilt, the daemon *sets aside* its old store and starts with an empty one (see
-`weaveipam.daemon.set_aside`). The old pods are gone, but machines outside Kubernetes may still use their
+`set_aside.py`). The old pods are gone, but machines outside Kubernetes may still use their
 addresses. So their allocations, and any sticky names, are first written to an *export*, which is a partial
 backup in the format that `weaveipam backup restore` reads.
 """

@@ -15,12 +15,12 @@ import itertools
 from pathlib import Path
 
 from cni import lastroutes
+from weaveipam.config.options import TOKENS_NAME
 from weaveipam.daemon.keyring import COPY_NAME
 from weaveipam.daemon.kubernetes.bootstrap import PEERS_NAME
 from weaveipam.daemon.kubernetes.node_watch import LABELS_NAME, LATEST_UID_NAME, POD_CIDRS_NAME, UID_NAME
 from weaveipam.daemon.kubernetes.origin import ORIGIN_NAME, SET_ASIDE_NAME
 from weaveipam.daemon.kubernetes.services import snapshot
-from weaveipam.daemon.listeners import TOKENS_NAME
 from weaveipam.daemon.storage import history
 from weaveipam.daemon.storage.restored import RESTORED_NAME
 from weaveipam.daemon.storage.store import STORE_NAME

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from weaveipam.daemon import set_aside
+from weaveipam.daemon.kubernetes import set_aside
 from weaveipam.errors import StorageError
 
 

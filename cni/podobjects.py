@@ -11,15 +11,17 @@ The cached pods may be outdated, so a mismatch is confirmed against a fresh list
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from cni.traces import attachment_of
 from ring.address import Family, parse_address
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
-from weaveipam.core.protocol.requests.allocation import Lookup, LookupResult
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
+from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, PoolRange
 from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION, Pod, PodCache
 from weaveipam.errors import ConfigError
@@ -63,14 +65,30 @@ class PodObjects:
         repeated, self._suspected = suspects & self._suspected, suspects
         if repeated - self._confirmed:
             repeated &= self._confirmed | await self._find_unallocated(await self._list_pods(), allocated)
-        for pod, address, holder in sorted(repeated - self._confirmed):
+        found = await asyncio.gather(*map(self._find_remote_holder, sorted(repeated)))
+        for suspect, (pod, address, holder) in zip(sorted(repeated), found, strict=True):
+            if suspect in self._confirmed:
+                continue
             detail = (
                 f"this address is allocated to {holder or 'nobody'}, so another pod can have it too. Delete "
                 "the pod: it gets another address when it is created again"
             )
             self._report(Report.warning("pod-unallocated", pod=pod, address=address, detail=detail))
         self._confirmed = repeated
-        return tuple(sorted(repeated))
+        return tuple(found)
+
+    async def _find_remote_holder(self, suspect: UnallocatedPod) -> UnallocatedPod:
+        """Adds the holder to a suspect, if the owner of its address has allocated that to another pod."""
+        if suspect.holder:
+            return suspect
+        query = GetAllocations(address=parse_address(suspect.address), network=DEFAULT_NETWORK)
+        replies = await self._ask(AskMembers(query))
+        for reply in replies.responses if isinstance(replies, MemberResponses) else ():
+            for allocation in reply.response.allocations if isinstance(reply.response, Allocations) else ():
+                labels = {} if allocation.is_idle or allocation.shared else dict(allocation.labels)
+                if "pod" in labels and f"{labels.get('namespace')}/{labels['pod']}" != suspect.pod:
+                    return suspect._replace(holder=f"{allocation.key} on {reply.peer.name}")
+        return suspect
 
     async def _find_unallocated(
         self, pods: Iterable[Pod], allocated: Mapping[Address, Sequence[Allocation]]

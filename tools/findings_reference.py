@@ -44,7 +44,9 @@ def reference() -> Iterator[str]:
         for name, meaning in meanings.items():
             if KINDS[name].area == area:
                 yield f"### {name}"
-                yield f"**{KINDS[name].severity.capitalize()}.** {meaning}"
+                _, severity, alert = KINDS[name]
+                link = f" Alert: [{alert}](../monitoring.md#{alert.lower()})." if alert else ""
+                yield f"**{severity.capitalize()}.** {meaning}{link}"
 
 
 if __name__ == "__main__":

@@ -434,3 +434,30 @@ tests:
               summary: Pods or Services are without network (service-unannounced).
               description: Run `weaveipam check --all` to see what is affected, and the fix.
               runbook: docs/monitoring.md#weaveipamoutage
+
+  - name: A duplicate pod IP pages unless it is brief, and an unallocated one only warns
+    interval: 1m
+    input_series:
+      - series: weaveipam_findings{job="w",instance="a",kind="duplicate-ip",area="kubernetes"}
+        values: 2x20
+      - series: weaveipam_findings{job="w",instance="rebooted",kind="duplicate-ip",area="kubernetes"}
+        values: _ 1 1 1 stale
+      - series: weaveipam_findings{job="w",instance="b",kind="pod-unallocated",area="cluster"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: WeaveipamDuplicatePodAddress
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: w, instance: a}
+            exp_annotations:
+              summary: 2 pods on a use another pod's IP address.
+              description: Run `kubectl weaveipam check --all` to see which pods to delete.
+              runbook: docs/monitoring.md#weaveipamduplicatepodaddress
+      - alertname: WeaveipamClusterProblem
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: w, instance: b, kind: pod-unallocated}
+            exp_annotations:
+              summary: b reports the problem pod-unallocated.
+              description: Run `weaveipam check` on that node to see the cause and the fix.
+              runbook: docs/monitoring.md#weaveipamclusterproblem

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 
-from weaveipam.core.protocol.finding_kinds import KINDS
+from support.alerts import needs_promtool
 
 ROOT = Path(__file__).resolve().parents[2]
 MONITORING = ROOT / "deploy" / "monitoring"
 PAGE = ROOT / "docs" / "monitoring.md"
-
-needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
 
 
 def groups() -> list[dict[str, Any]]:
@@ -61,12 +57,3 @@ def test_the_operator_gets_the_same_rules() -> None:
     rule = yaml.safe_load((MONITORING / "prometheusrule.yaml").read_text())
 
     assert rule["spec"] == {"groups": groups()}
-
-
-def test_only_critical_findings_page() -> None:
-    """Each pattern of the outage alert matches some kind of finding, and only critical ones."""
-    patterns = re.findall(r'kind=~?"(.*?)"', alerts()["WeaveipamOutage"]["expr"])
-
-    assert patterns
-    for pattern in patterns:
-        assert {"critical"} == {kind.severity for name, kind in KINDS.items() if re.fullmatch(pattern, name)}

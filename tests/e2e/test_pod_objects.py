@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from cni.traces import RESULTS
+from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.installation import (
     claims_definition,
@@ -19,6 +20,7 @@ from simulations.testbeds.installation import (
     install,
 )
 from simulations.testbeds.waiting import wait_until
+from support.alerts import firing, needs_promtool
 from support.kubelet import Kubelet
 from weaveipam.controller.pools.deletion import POOLS
 from weaveipam.kube.client import IPAM_CLAIMS, PODS, Client
@@ -51,6 +53,41 @@ def test_pods_and_claims(any_kubeconfig: Path, tmp_path: Path) -> None:
         lose_node(claims)
 
 
+@needs_promtool
+@pytest.mark.slow
+@pytest.mark.root
+def test_a_duplicate_ip_pages_but_a_live_migration_does_not(
+    own_api_server: ApiServer, tmp_path: Path
+) -> None:
+    """Only a pod with another pod's address pages, also across nodes. An unallocated address only warns."""
+    with PodCluster(tmp_path, own_api_server.kubeconfig, 2) as cluster:
+        source, target = hosts = [Host(cluster, name) for name in cluster.daemons]
+        cluster.administer(lambda client: install(client, {"node-1": cluster.addresses["node-1"]}))
+        source.start()
+        target.daemon.plan = replace(target.daemon.plan, join=(source.daemon.plan.place.advertise,))
+        target.start()
+
+        def alerts_after(pod: str) -> dict[str, str]:
+            target.wait(lambda: f"default/{pod}" in target.problems().get("pod-unallocated", ""))
+            return firing({"cluster": [host.daemon.ask("GET", "/metrics") for host in hosts]})["cluster"]
+
+        claimed = json.dumps([{"name": "default", "ipam-claim-reference": "vm.pod"}])
+        machine = {"kubevirt.io/domain": "vm", "v1.multus-cni.io/default-network": claimed}
+        address = source.run("launcher-1", annotations=machine)
+        assert address == target.run("launcher-2", annotations=machine)
+        source.set_status("launcher-1", address)
+        target.set_status("launcher-2", address)
+        target.report("unknown", "10.32.99.1")
+        assert alerts_after("unknown") == {"WeaveipamClusterProblem": "warning"}
+        target.delete("unknown")
+        target.wait(lambda: not target.problems())
+        assert firing({"cluster": [host.daemon.ask("GET", "/metrics") for host in hosts]}) == {"cluster": {}}
+
+        target.report("twice", source.run("first"))
+        assert alerts_after("twice")["WeaveipamDuplicatePodAddress"] == "critical"
+        assert "also of cni/net/first/eth0 on node-1" in target.problems()["pod-unallocated"]
+
+
 class Host(Kubelet):
     """A node whose daemon sees the files of the container runtime."""
 
@@ -81,6 +118,10 @@ class Host(Kubelet):
     def report(self, name: str, address: str, phase: str = "Running", **spec: Any) -> None:
         """Create a pod with an address in its status, without calling the CNI plugin."""
         self.create(name, spec)
+        self.set_status(name, address, phase)
+
+    def set_status(self, name: str, address: str, phase: str = "Running") -> None:
+        """Put an address into the status of a pod."""
         status = {"status": {"phase": phase, "podIP": address, "podIPs": [{"ip": address}]}}
         self.cluster.administer(lambda client: client.patch(PODS, name, status, "default", part="status"))
 
@@ -95,9 +136,9 @@ class Host(Kubelet):
 
         self.cluster.administer(delete)
 
-    def run(self, name: str, *, cached: bool = True) -> str:
+    def run(self, name: str, *, cached: bool = True, **metadata: Any) -> str:
         """Create a pod and its network namespace, and call the CNI plugin. Returns the pod's address."""
-        uid = self.create(name)
+        uid = self.create(name, **metadata)
         self.sandboxes[name] = self.cluster.lab.add_pod()
         address = self.call("ADD", name, uid)
         result = {"kind": "cniCacheV1", "containerId": name, "ifName": "eth0", "networkName": "net"}

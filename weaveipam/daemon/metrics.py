@@ -211,7 +211,7 @@ def _finding_metrics(problems: Sequence[Problem]) -> Iterable[Metric]:
     documentation = "Problems that this node has found, by kind."
     family = GaugeMetricFamily("weaveipam_findings", documentation, labels=["kind", "area", "severity"])
     for kind, count in counts.items():
-        family.add_metric([kind, *classify(kind)], count)
+        family.add_metric([kind, classify(kind).area, classify(kind).severity], count)
     yield family
 
 

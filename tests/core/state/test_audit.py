@@ -71,9 +71,9 @@ def test_pods_without_an_allocation_are_reported() -> None:
     local = made()
     pods = (UnallocatedPod("shop/web", "0.0.0.9"), UnallocatedPod("shop/db", "0.0.0.1", "k"))
     local.vanished = ReportPodMismatches((), pods)
-    (problem,) = pod_problems(local)
+    problem, symptom = pod_problems(local)
 
-    assert "pod-unallocated" == problem.kind
+    assert ("pod-unallocated", "duplicate-ip") == (problem.kind, symptom.kind)
     assert "to them: shop/web (0.0.0.9), shop/db (0.0.0.1, also of k). Other" in problem.detail
 
 

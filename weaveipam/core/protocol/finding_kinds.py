@@ -1,5 +1,5 @@
 """
-All kinds of findings, with the area and the severity of each.
+All kinds of findings, with the area, the severity and the alert of each.
 
 To add a kind, list it here, describe it in tools/finding_meanings.toml, and run `make generate`.
 """
@@ -22,29 +22,36 @@ class Kind(NamedTuple):
 
     Only an observed failure is `critical`. A failure that is predicted from rules or settings is a `warning`.
     """
+    alert: str = ""
+    """The most urgent alert that a critical kind raises. If it has none, its description must say why."""
 
 
 _NAMES = {
-    Kind("cluster", "critical"): """
-        not-ready no-answer owner-away no-quorum pool-full requests-refused in-use-twice foreign-unadopted
-        pod-unallocated decisions-split foreign-cluster ring-unsound accounts-wrong
-    """,
+    Kind("cluster", "critical", "WeaveipamNotReady"): "not-ready",
+    Kind("cluster", "critical", "WeaveipamAddressesUnreachable"): "no-answer owner-away",
+    Kind("cluster", "critical", "WeaveipamQuorumLost"): "no-quorum",
+    Kind("cluster", "critical", "WeaveipamPoolAlmostFull"): "pool-full",
+    Kind("cluster", "critical", "WeaveipamRequestsRefused"): "requests-refused",
+    Kind("cluster", "critical", "WeaveipamAddressInUseTwice"): "in-use-twice",
+    Kind("cluster", "critical", "WeaveipamConflict"): "foreign-unadopted foreign-cluster",
+    Kind("cluster", "critical", "WeaveipamClusterProblem"): "pod-unallocated decisions-split",
+    Kind("cluster", "critical"): "ring-unsound accounts-wrong",
     Kind("cluster", "warning"): """
         identity-left-over not-voting foreign pod-gone unreplicated restore-unfinished different-preset
         different-keys allocation-unconfirmed
     """,
-    Kind("cluster", "info"): """
-        different-version
-    """,
-    Kind("data", "critical"): """
+    Kind("cluster", "info"): "different-version",
+    Kind("data", "critical", "WeaveipamDataMayBeLost"): """
         store-damaged store-cut records-may-be-lost allocation-lost name-lost previous-allocations
     """,
-    Kind("network", "critical"): """
-        packets-lost large-packets-lost forwarding-off node-address-duplicate pod-cut-off routes-stopped
-        routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
-        cni-not-installed service-address-conflict service-address-filtered kube-proxy-rules-flushed
-        service-link-dead kube-proxy-down default-route-lost services-not-watched service-address-unanswered
-        masquerade-missing port-filter-missing
+    Kind("network", "critical", "WeaveipamOutage"): """
+        packets-lost large-packets-lost pod-cut-off kube-proxy-rules-flushed service-address-conflict
+        forwarding-off masquerade-missing node-address-duplicate
+    """,
+    Kind("network", "critical", "WeaveipamNetworkProblem"): """
+        routes-stopped routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
+        cni-not-installed service-address-filtered service-link-dead kube-proxy-down default-route-lost
+        services-not-watched service-address-unanswered port-filter-missing
     """,
     Kind("network", "warning"): """
         firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip firewall-drops-services conntrack-full
@@ -54,16 +61,17 @@ _NAMES = {
         pod-routes-deleted inspection-failed firewall-incomplete node-address-missing calico-autodetection
         not-probed host-port-conflict kube-proxy-without-pod-cidr bridge-drops-services service-route-missing
     """,
-    Kind("kubernetes", "critical"): """
-        controller-down service-pending service-unannounced object-unserved daemon-missing key-missing
-        pools-not-applied cluster-object-missing duplicate-ip unallocated-ip pod-without-network
+    Kind("kubernetes", "critical", "WeaveipamOutage"): "service-unannounced pod-without-network",
+    Kind("kubernetes", "critical", "WeaveipamDuplicatePodAddress"): "duplicate-ip",
+    Kind("kubernetes", "critical", "WeaveipamClusterProblem"): "unallocated-ip",
+    Kind("kubernetes", "critical", "WeaveipamObjectsUnserved"): "object-unserved",
+    Kind("kubernetes", "critical", "WeaveipamKubernetesProblem"): """
+        controller-down service-pending daemon-missing key-missing pools-not-applied cluster-object-missing
     """,
     Kind("kubernetes", "warning"): """
         migration-pending kubernetes-unchecked service-degraded service-finalizer-left policies-not-enforced
     """,
-    Kind("netbox", "critical"): """
-        netbox-taken
-    """,
+    Kind("netbox", "critical", "WeaveipamNetBoxProblem"): "netbox-taken",
     Kind("netbox", "warning"): """
         netbox-assigned netbox-refused netbox-unrecorded netbox-held netbox-no-pool netbox-unprotected
         netbox-unreserved netbox-unknown-block netbox-low netbox-failed

@@ -14,7 +14,7 @@ from itertools import chain
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
 from ring.ring import Peer
-from weaveipam.core.protocol.findings import Problem
+from weaveipam.core.protocol.findings import Problem, Reference
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.requests.pools import PoolPage
@@ -77,6 +77,8 @@ def pod_problems(local: LocalState) -> list[Problem]:
             "the same addresses. Delete these pods: they get other addresses when they are created again"
         )
         problems.append(Problem("pod-unallocated", detail))
+        duplicate = Problem("duplicate-ip", detail, causes=(Reference("pod-unallocated"),))
+        problems += (duplicate for pod in local.vanished.unallocated if pod.holder)
     return problems
 
 

@@ -53,7 +53,7 @@ class UnallocatedPod(NamedTuple):
     """The pod, as `NAMESPACE/NAME`."""
     address: str
     holder: str = ""
-    """The key that has the address at this daemon, or empty if there is none."""
+    """The key of another pod that has the address, on any node. Empty if none is known."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -81,6 +81,30 @@ spec:
             description: Run `weaveipam conflicts` on that node, and restart one of the two containers.
             runbook: docs/monitoring.md#weaveipamaddressinusetwice
 
+        - alert: WeaveipamDuplicatePodAddress
+          # A node compares its pods every two minutes, so the finding must survive another comparison.
+          expr: max by (job, instance) (weaveipam_findings{kind="duplicate-ip"})
+          for: 3m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} pods on {{ $labels.instance }} use another pod's IP address."
+            description: Run `kubectl weaveipam check --all` to see which pods to delete.
+            runbook: docs/monitoring.md#weaveipamduplicatepodaddress
+
+        - alert: WeaveipamClusterProblem
+          expr: >-
+            max by (job, instance, kind) (
+            weaveipam_findings{kind=~"pod-unallocated|decisions-split|unreplicated"}
+            )
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.instance }} reports the problem {{ $labels.kind }}."
+            description: Run `weaveipam check` on that node to see the cause and the fix.
+            runbook: docs/monitoring.md#weaveipamclusterproblem
+
         - alert: WeaveipamConflict
           expr: weaveipam_conflicts > 0
           for: 1h
@@ -251,8 +275,8 @@ spec:
             count by (job, kind) (
             (
             weaveipam_network_findings{kind=~"packets-lost|large-packets-lost|pod-cut-off"}
-            or weaveipam_network_findings{kind="kube-proxy-rules-flushed"}
-            or weaveipam_network_findings{kind=~"service-address-(filtered|conflict)"}
+            or weaveipam_network_findings{kind=~"kube-proxy-rules-flushed|forwarding-off|masquerade-missing"}
+            or weaveipam_network_findings{kind=~"service-address-conflict|node-address-duplicate"}
             )
             and weaveipam_network_findings offset 30s
             )

@@ -547,7 +547,7 @@ async def test_only_pods_that_wait_for_a_network(site: Site) -> None:
 
     stuck = await stuck_pods(site, "new", "rebooted")
     (found,) = sandboxes.findings(stuck, (), NAMESPACE)
-    assert found.summary.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}")
+    assert found.summary.endswith(f"on a. The kubelet says: {NO_PLUGIN.removeprefix(SETUP)}.")
     assert "cniBinDir" in str(found.advice)
     crashed = replace(found, kind="no-answer")
     (symptom,) = sandboxes.findings(stuck, [crashed], NAMESPACE)
@@ -600,7 +600,7 @@ async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
     )
     await wait_for_sandbox(site, "new", ("FailedCreatePodSandBox", message))
     (found,) = sandboxes.findings(await stuck_pods(site, "new"), (), NAMESPACE)
-    assert found.summary.endswith(error)
+    assert found.summary.endswith(f"{error}.")
 
 
 async def test_an_add_on_ignores_other_networks(site: Site) -> None:

@@ -123,7 +123,7 @@ async def machine_with_two_networks(cluster: ClaimCluster) -> None:
     await counted(cluster, POOLS, "lan", 253, 252, 1, 0)
 
     await cluster.client.delete(POOLS, "lan", cluster.namespace)
-    await says(cluster, "lan", "10.1.0.2 is in use. Delete a claim only after its machine is gone")
+    await says(cluster, "lan", "keep the claims of running machines")
     await cluster.delete(CLAIMS, "m1-nic1", "m1-nic2")
     await cluster.until(POOLS, "lan", lambda item: not item)
     await cluster.delete(GLOBAL_POOLS, "san")
@@ -289,6 +289,44 @@ async def grace(cluster: ClaimCluster) -> None:
     await cluster.client.delete(CLAIMS, "b", cluster.namespace)
     await cluster.delete(POOLS, "slow")
     await cluster.until(CLAIMS, "b", lambda item: not item)
+
+
+async def deleted_pool(cluster: ClaimCluster) -> None:
+    """A deleted pool serves claims and follows edits until its last claim is gone, unless it was moved."""
+    await pool(cluster, "oops", addresses=["10.1.0.5"])
+    await claim(cluster, "a", "oops")
+    await served(cluster, "a")
+    await cluster.client.delete(POOLS, "oops", cluster.namespace)
+    await cluster.until(POOLS, "oops", lambda item: "will vanish" in condition_of(item, "Ready")["message"])
+    await claim(cluster, "b", "oops")
+    await cluster.change(POOLS, "oops", spec={"addresses": ["10.1.0.5-10.1.0.9"]})
+    assert "10.1.0.6" == await served(cluster, "b")
+
+    await cluster.change(POOLS, "oops", metadata={"annotations": {MOVED: ""}})
+    await cluster.until(POOLS, "oops", lambda item: condition_of(item, "Ready")["status"] == "False")
+    await claim(cluster, "c", "oops")
+    assert "is being deleted" in await refused(cluster, "c", "PoolNotReady")
+    await cluster.delete(CLAIMS, "a", "b", "c")
+    await cluster.until(POOLS, "oops", lambda item: not item)
+
+
+async def held_by_machine(cluster: ClaimCluster) -> None:
+    """A deleted claim keeps its address until its machine has removed its finalizer."""
+    await pool(cluster, "one", addresses=["10.1.0.5"])
+    await claim(cluster, "a", "one")
+    await served(cluster, "a")
+    ours = (await cluster.item(CLAIMS, "a"))["metadata"]["finalizers"]
+    await cluster.change(CLAIMS, "a", metadata={"finalizers": [*ours, "example.org/machine"]})
+    await cluster.client.delete(CLAIMS, "a", cluster.namespace)
+    await claim(cluster, "b", "one")
+    await refused(cluster, "b", "PoolExhausted")
+    await cluster.advance(600)
+    assert await cluster.item(ADDRESSES, "a")
+
+    await cluster.change(CLAIMS, "a", metadata={"finalizers": ours})
+    assert "10.1.0.5" == await served(cluster, "b")
+    await cluster.delete(CLAIMS, "b")
+    await cluster.delete(POOLS, "one")
 
 
 async def wrong_pools(cluster: ClaimCluster) -> None:
@@ -586,6 +624,8 @@ SCENES = (
     pauses,
     unserved_claims,
     grace,
+    deleted_pool,
+    held_by_machine,
     wrong_pools,
     blocks,
     restarts,

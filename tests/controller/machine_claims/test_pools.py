@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from ring.address import parse_range
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant
 from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, ClusterApiClaims, PrefixPool
-from weaveipam.controller.machine_claims.contract import PoolKey
+from weaveipam.controller.machine_claims.contract import MOVED, PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
 from weaveipam.kube.workqueue import Topic
@@ -166,6 +167,34 @@ def test_overlapping_pools_share_addresses() -> None:
     assert AddressRange.of("10.0.0.5") == recording.pools.next(two) == recording.pools.next(one)
 
 
+def test_overlapping_pools_skip_preallocations() -> None:
+    """A preallocation also binds earlier and later neighbours, unless they have the same one."""
+    recording, ip = RecordingPools(), AddressRange.of("10.0.0.5")
+    pools, earlier, own = (
+        recording.pools,
+        recording.pool("earlier", "10.0.0.5"),
+        recording.pool("own", "10.0.0.5"),
+    )
+
+    def preallocate(pool: ClaimPool, **addresses: AddressRange) -> None:
+        pools.note(pool, pool.item, replace(pool.settings, preallocated=addresses))
+
+    preallocate(own, host=ip)
+    later = recording.pool("later", "10.0.0.5")
+    assert (None, None, 1) == (pools.next(earlier), pools.next(later), later.counts().shared)
+    preallocate(later, host=ip)
+    assert not any(pool.is_held_against(claim("host"), ip) for pool in (own, later))
+    pools.withhold(earlier, claim("moved"), ip, is_proven=False)
+    assert not earlier.is_held_against(claim("moved"), ip)
+    pools.stop_withholding(claim("moved"))
+
+    recording.wait(earlier, "c")
+    preallocate(own)
+    assert [] == recording.take_called()
+    pools.note(later, None)
+    assert (["c"], ip, ip) == (recording.take_called(), pools.next(earlier), pools.next(own))
+
+
 def test_blocked_addresses_are_tried_again() -> None:
     """Blocked addresses are retried, because a pod may have released them. Those of claims stay blocked."""
     recording = RecordingPools()
@@ -206,7 +235,7 @@ def test_claims_wait_for_a_pool() -> None:
     recording.pool("p", "10.0.0.5", resourceVersion="9")
 
     assert [] == recording.take_called()
-    recording.pool("p", "10.0.0.5", deletionTimestamp="now")
+    recording.pool("p", "10.0.0.5", deletionTimestamp="now", annotations={MOVED: ""})
     assert ["a"] == recording.take_called()
     recording.wait(pool, "b")
     assert [] == recording.take_called()

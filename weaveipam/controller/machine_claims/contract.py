@@ -50,7 +50,7 @@ class ClaimProblem(Enum):
 
     POOL_MISSING = auto()
     POOL_NOT_READY = auto()
-    """The pool is being deleted or is invalid, or the daemons have not accepted its addresses yet."""
+    """The pool is about to vanish or is invalid, or the daemons have not accepted its addresses yet."""
     EXHAUSTED = auto()
     INVALID_REQUEST = auto()
     """The claim requests something that is not a valid address."""
@@ -206,8 +206,6 @@ class PoolFormat(ABC):
     """
     lists_holders: bool = False
     """Whether the status lists every claim that has an address. If so, a large pool is updated less often."""
-    waits_for_others: bool = False
-    """Whether a deleted claim keeps its address until other controllers have removed their finalizers."""
 
     @abstractmethod
     def read(self, item: Object) -> PoolSettings:

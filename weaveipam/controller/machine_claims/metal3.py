@@ -122,7 +122,6 @@ class Metal3Pool(PoolFormat):
         "cluster-api": "ipam.metal3.io/ipaddress",
     }
     lists_holders = True
-    waits_for_others = True
 
     def read(self, item: Object) -> PoolSettings:
         """

@@ -4,6 +4,7 @@ Reconciles pool objects, such as InClusterIPPools and Metal3's IPPools.
 Users create a *pool object* to define the addresses that claims can get. The daemons only allocate from their
 own pools, so the reconciler first adds the object's addresses to one of those. It also writes the usage to
 the object's status, and uses a finalizer to delay the object's deletion while any address is in use.
+Kubernetes cannot undo a deletion, so the pool keeps serving in the meantime.
 
 Pool objects that overlap but belong to unrelated networks can be put into different *address spaces*, each of
 which is a separate network in the daemons (see `address_spaces`).
@@ -17,11 +18,12 @@ from typing import Any
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import DaemonAllocations
 from weaveipam.controller.machine_claims import refusals
-from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused, owner_reference
+from weaveipam.controller.machine_claims.contract import PoolFormat, is_moved, is_paused, owner_reference
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pool_cache import NOT_READY_REASON, pending_change_condition, refusal_of
 from weaveipam.kube.client import Object
+from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import (
     Condition,
@@ -62,6 +64,7 @@ class PoolReconciler:
         controller.report_unserved(self.informer)
         self.queue = controller.queue(self._reconcile, workers=4)
         self._clock = controller.manager.clock
+        self._recorder = controller.manager.recorder
         self._pools = pools
         self._allocations = allocations
         self._clusters = clusters
@@ -113,13 +116,22 @@ class PoolReconciler:
         self._assign_address_space(pool, item)
         if network != pool.network:
             self._moved.add(key)
-        if "deletionTimestamp" in item["metadata"]:
+        is_deleted = "deletionTimestamp" in item["metadata"]
+        if is_deleted and (is_moved(item) or not pool.addresses):
             return await self._finalize(pool, item)
         if is_paused(item):
             self._pools.note(pool, item, error=pool.error)
             return DONE
-        item = await self.informer.write_finalizer(item, self.form.finalizer, present=True)
-        item = await self.informer.write_metadata(item, self._metadata(item))
+        if not is_deleted:
+            item = await self.informer.write_finalizer(item, self.form.finalizer, present=True)
+            item = await self.informer.write_metadata(item, self._metadata(item))
+        elif not pool.is_deleted:
+            event = Event("DeletedWhileInUse", refusals.deleted_message(self.form, item))
+            await self._recorder.record(self.form.kind, item, event)
+        return await self._apply_settings(key, pool, item)
+
+    async def _apply_settings(self, key: Key, pool: ClaimPool, item: Object) -> Result:
+        """Gives the daemons and the claims a pool's current addresses, and writes its status."""
         if pool.item is None:
             self._pools.note(pool, item, error="the cluster does not have the addresses of the pool yet")
         settings, error = refusals.parse_settings(self.form, item)
@@ -164,7 +176,7 @@ class PoolReconciler:
 
     async def _finalize(self, pool: ClaimPool, item: Object) -> Result:
         """Removes the finalizer from a deleted pool once none of its addresses are in use."""
-        self._pools.note(pool, item, error=pool.error)
+        self._pools.note(pool, item, error=f"{pool.key.kind} {pool.key.name} is being deleted")
         if ips := pool.ips():
             await self._write_status(pool, item, refusals.blocked_deletion_message(self.form, item, ips))
             # Deleting an address object requeues the pool. If none is left, the pool is only waiting for a
@@ -185,6 +197,8 @@ def _readiness(pool: ClaimPool, item: Object, error: str) -> Condition:
         message = "; ".join(pool.settings.notes) or "the pool has no addresses. Add some"
         return Condition("Ready", is_true=False, reason="Empty", message=message)
     message = "claims get addresses of this pool"
+    if pool.is_deleted:
+        message = refusals.deleted_message(pool.form, item)
     if pool.settings.notes:
         message += f". Note: {'; '.join(pool.settings.notes)}"
     if pool.used_by_neighbours:

@@ -7,7 +7,8 @@ The claim reconciler chooses addresses from this state. An address of a pool is 
 - It is *in flight*: a worker is allocating or releasing it, so no other worker may choose it.
 - It is *blocked*: something other than a claim of this pool has it, for example a pod.
 - It is *withheld*: a moved or restored claim records it, but its address object has not arrived yet.
-- It is used, in flight or withheld in a *neighbour*, which is an overlapping pool in the same address space.
+- It is used, in flight, withheld or preallocated in a *neighbour*, which is an overlapping pool in the same
+  address space.
 
 In each case the address is *held* in the pool's `FreeList`, which counts the holds. Claims that cannot be
 served wait for a work queue `Topic`, and are reconciled again when that topic is woken.
@@ -26,7 +27,14 @@ from ring.address import Family, Range
 from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.free_list import AddressRange, FreeList
 from weaveipam.controller.machine_claims.claim_queue import Age, Claimant, ClaimQueue
-from weaveipam.controller.machine_claims.contract import Counts, PoolFormat, PoolKey, PoolSettings, is_paused
+from weaveipam.controller.machine_claims.contract import (
+    Counts,
+    PoolFormat,
+    PoolKey,
+    PoolSettings,
+    is_moved,
+    is_paused,
+)
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key
@@ -90,8 +98,13 @@ class ClaimPool:
 
     @property
     def can_assign(self) -> bool:
-        """Whether the pool can assign addresses."""
-        return self.item is not None and "deletionTimestamp" not in self.item["metadata"] and not self.error
+        """Whether the pool can assign addresses. A deleted pool can, unless `clusterctl` has moved it."""
+        return self.item is not None and not self.error and not (self.is_deleted and is_moved(self.item))
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether only finalizers keep the pool object."""
+        return self.item is not None and "deletionTimestamp" in self.item["metadata"]
 
     def counts(self) -> Counts:
         """Returns the pool's usage, for its status."""
@@ -100,7 +113,7 @@ class ClaimPool:
             uses = sorted(self.addresses.values(), key=lambda use: use.claim)
             return {use.claim: use.ip.address for use in uses}
 
-        elsewhere = {ip for other in self.used_by_neighbours for ip in other.ips()}
+        elsewhere = {ip for other in self.used_by_neighbours for ip in (*other.ips(), *other.kept_from(self))}
         if elsewhere:
             elsewhere -= {use.ip for use in self.addresses.values()}
         shared = sum(self.free_list.span_of(ip) is not None for ip in elsewhere)
@@ -113,6 +126,11 @@ class ClaimPool:
     def withheld(self) -> list[AddressRange]:
         """Returns the recorded addresses that the pool offers. Others are ignored, as they may be forged."""
         return [ip for ip in self.recorded if self.offers(ip)]
+
+    def kept_from(self, neighbour: ClaimPool) -> set[AddressRange]:
+        """Returns the preallocated addresses, except those that `neighbour` has also preallocated."""
+        preallocated = filter(self.free_list.span_of, self.settings.preallocated.values())
+        return {ip for ip in preallocated if not neighbour.free_list.is_reserved(ip)}
 
     def offers(self, ip: AddressRange) -> bool:
         """Returns whether `ip` is exactly one address or block of the pool, and is not preallocated."""
@@ -128,7 +146,9 @@ class ClaimPool:
         if self.recorded.get(ip, [])[:1] != [claimant]:
             return self.free_list.is_held(ip)
         withholding = sum(ip in pool.recorded and pool.offers(ip) for pool in (self, *self.neighbours))
-        return self.free_list.count_holders(ip) > withholding
+        # The claim's machine already has the address, which outranks a preallocation.
+        preallocating = sum(ip in other.kept_from(self) for other in self.neighbours)
+        return self.free_list.count_holders(ip) > withholding + preallocating
 
 
 class ClaimPools:
@@ -218,7 +238,7 @@ class ClaimPools:
         ips, old_neighbours = [*pool.ips(), *pool.withheld()], pool.neighbours
         for other in old_neighbours:
             del other.neighbours[pool]
-            for ip in ips:
+            for ip in (*ips, *pool.kept_from(other)):
                 self._release_for_neighbour(other, pool, ip)
         rng = self._rng if settings.is_random else None
         pool.settings, pool.neighbours, pool.used_by_neighbours, pool.blocked = settings, {}, Counter(), {}
@@ -234,9 +254,9 @@ class ClaimPools:
             is_same_space = other is not pool and other.network == pool.network
             if is_same_space and any(other.free_list.meets(*addresses) for addresses in ranges):
                 pool.neighbours[other] = other.neighbours[pool] = None
-                for ip in ips:
+                for ip in (*ips, *pool.kept_from(other)):
                     self._hold_for_neighbour(other, pool, ip)
-                for ip in (*other.ips(), *other.withheld()):
+                for ip in (*other.ips(), *other.withheld(), *other.kept_from(pool)):
                     self._hold_for_neighbour(pool, other, ip)
         for other in old_neighbours:
             self._advance_queue(other)
@@ -438,6 +458,6 @@ def _state(pool: ClaimPool) -> tuple[object, ...]:
         pool.error,
         metadata["uid"],
         metadata["generation"],
-        "deletionTimestamp" in metadata,
+        pool.is_deleted,
         is_paused(pool.item),
     )

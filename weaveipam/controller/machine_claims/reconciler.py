@@ -439,9 +439,9 @@ class ClaimReconciler:
         metadata = claim["metadata"]
         our_finalizer = pool.form.claim_finalizers[self._form.name]
         others = {*(metadata.get("finalizers") or ())} - {our_finalizer, *_KUBERNETES_FINALIZERS}
-        if pool.form.waits_for_others and others:
-            return DONE
-        if pool.can_assign and pool.settings.grace_s and self._addresses.of(key_of(claim)):
+        if others:
+            return DONE  # the machine may still run
+        if not pool.is_deleted and pool.settings.grace_s and self._addresses.of(key_of(claim)):
             deleted_at = datetime.fromisoformat(metadata["deletionTimestamp"])
             left_s = pool.settings.grace_s - (self._clock.wall() - deleted_at).total_seconds()
             if left_s > 0:

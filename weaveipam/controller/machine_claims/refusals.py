@@ -100,7 +100,7 @@ def exhausted_failure(pool: ClaimPool) -> ClaimFailure:
 
 def in_use_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Returns the failure for a claim that needs a specific address that is in use."""
-    users = [other for other in pool.used_by_neighbours if ip in other.ips()]
+    users = [other for other in pool.used_by_neighbours if ip in (*other.ips(), *other.kept_from(pool))]
     through = f" through {_format_pools(users)}" if users else ""
     state = _withheld_message(pool, ip) if ip in pool.recorded else f"{ip} is in use{through}"
     message = f"{state}. The claim gets it as soon as it is free"
@@ -172,6 +172,14 @@ def out_of_range_message(form: PoolFormat, item: Object, ips: Iterable[AddressRa
 def blocked_deletion_message(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for a pool whose deletion is blocked by `ips`, which must not be empty."""
     return f"{_name_of(form, item)} cannot be deleted yet. {_as_subject(ips)} in use. {_KEEP_CLAIMS}"
+
+
+def deleted_message(form: PoolFormat, item: Object) -> str:
+    """Returns the warning for a deleted pool that still has claims."""
+    return (
+        f"{_name_of(form, item)} was deleted, and will vanish with its last claim. It keeps serving until "
+        "then, so keep the claims of running machines. If you still need the pool, apply it again afterwards"
+    )
 
 
 def _name_of(form: PoolFormat, item: Object) -> str:

@@ -110,6 +110,16 @@ def test_a_wrong_first_line_is_no_heading(line: bytes) -> None:
     assert (["list:1"], ["list:2"]) == ([f.where for f in found.faults], [e.where for e in found.entries])
 
 
+@pytest.mark.parametrize("cell", ["N/A", "#N/A", "n.a.", "-", "none", "DHCPv6", "?"])
+def test_a_placeholder_does_not_reject_the_other_family(cell: str) -> None:
+    """A row's valid address is imported. A row without one, or with a mistyped one, is reported."""
+    rows = f"name,IPv4,IPv6\na,10.0.0.1,{cell}\nb,{cell},fd00::2\nc,{cell},{cell}\nd,10.0.0,fd00::4\n"
+    found = read_list(rows.encode(), "list")
+
+    assert ["10.0.0.1", "fd00::2"] == [format_address(*entry.address) for entry in found.entries]
+    assert ["list:4", "list:5"] == [fault.where for fault in found.faults]
+
+
 def test_a_heading_names_the_columns() -> None:
     """All address columns that a heading names are read, and the result lists the other columns."""
     found = read_list(b"IPv4,IPv6,name,owner\n10.0.0.1,fd00::1,a,me\n,fd00::2,,\n", "list")

@@ -47,6 +47,8 @@ _TITLES_MAX = 20
 """The most title lines that can precede the header."""
 _TOKENS = re.compile(r'[^\s,;"()]+')
 _SINGLE_CELL = re.compile(r'[\s,;]*+(?:"[^"]*"|[^\t,;]+)[\s,;]*')
+_PLACEHOLDER = re.compile(r"(?:[vV][46]|[^\d:])*")
+"""Matches a cell such as `N/A`, `-` or `DHCPv6`, which cannot be a mistyped address."""
 _NAME_COLUMNS = "name the columns in the first line, such as ipv4,ipv6,name"
 
 
@@ -253,6 +255,7 @@ def _parse_row(where: str, header: _Header, line: str, following: Iterator[str])
         raise ValueError(
             f"the line has no address in the column {quote_short(columns.names[columns.addresses[0]])}"
         )
+    texts = [text for text in texts if not _PLACEHOLDER.fullmatch(text)] or texts
     return _entries(where, texts, "" if columns.key is None else values.get(columns.key, ""))
 
 

@@ -73,9 +73,9 @@ def test_layer2_is_an_option(place: Path) -> None:
 
 
 def test_a_file_over_the_limit(place: Path, tmp_path: Path) -> None:
-    """A file that would not fit into the daemon's container is refused, unless the limit is raised."""
+    """Without a memory limit, only `--max-size` refuses a file of a few MiB."""
     (file := tmp_path / "large.yaml").write_text(f"# {'x' * (4 << 20)}\n{POOL.format('lan', '192.0.2.0/28')}")
     words = ["--socket", str(place), "import", "metallb", str(file), "--dry-run"]
 
-    assert "larger than the limit of 4 MiB" in CliRunner().invoke(program, words).stderr
-    assert 0 == CliRunner().invoke(program, [*words, "--max-size=5"]).exit_code
+    assert "larger than the limit of 4 MiB" in CliRunner().invoke(program, [*words, "--max-size=4"]).stderr
+    assert 0 == CliRunner().invoke(program, words).exit_code

@@ -22,13 +22,16 @@ from weaveipam.integrations.migration import calico, hostlocal, metallb, whereab
 from weaveipam.integrations.migration.address_list import read_list
 from weaveipam.integrations.migration.entries import Findings, FormatError
 from weaveipam.integrations.migration.weave import read_weave
+from weaveipam.system.memory import available_bytes
 
 FILE_MIB_MAX = 256
 """The size limit for the file of another IPAM. Weave Net needs a few hundred bytes per address."""
 LIST_MIB_DEFAULT = 64
 """The default size limit for a list of addresses, whose short lines need far more memory than disk space."""
-METALLB_MIB_DEFAULT = 4
-"""The default size limit for MetalLB's objects. Parsing takes 15 times as much, beside the daemon."""
+METALLB_MIB_MIN = 4
+"""The size of MetalLB's objects that is accepted under any memory limit."""
+PARSED_BYTES_PER_MIB = 20 << 20
+"""The memory for each MiB of Kubernetes objects in YAML, with a margin for a daemon in the same container."""
 FILES_MAX = 1 << 20
 """The maximum number of files in a directory. host-local writes one file for each address on the host."""
 _max_size = functools.partial(
@@ -242,8 +245,10 @@ def from_whereabouts(
     "addresses to no interface.",
 )
 @click.option("--wait", is_flag=True, help="Wait until weaveipam announces the addresses of all Services.")
-@_max_size(default=METALLB_MIB_DEFAULT)
-def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: bool, max_size: int) -> None:
+@_max_size(help=f"The size limit of the file, in MiB. Default: {FILE_MIB_MAX}, or less under a memory limit.")
+def from_metallb(
+    *, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: bool, max_size: int | None
+) -> None:
     """
     Import MetalLB's address pools as pools for Services.
 
@@ -255,8 +260,12 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: b
 
     The command also shows which node will announce each address, and exits with 1 if none will.
     """
+    advice = "list only the Services of type LoadBalancer, or raise the limit with --max-size"
+    if max_size is None:
+        max_size = int(min(max(available_bytes() / PARSED_BYTES_PER_MIB, METALLB_MIB_MIN), FILE_MIB_MAX))
+        if max_size < FILE_MIB_MAX:
+            advice += ". Raise this container's memory limit first, because it is too low for the file"
     with _with_advice("metallb"):
-        advice = "list only the Services of type LoadBalancer, or raise the limit with --max-size"
         objects = _load_objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS), max_size, advice)
         if not files:
             with suppress(Failure):  # the output then says that the classes were not checked

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Any
@@ -17,6 +17,7 @@ from typing import Any
 from support.cluster import Cluster
 from support.virtual_host import GATEWAY, VirtualHost
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.fitness import KUBE_PROXY
 from weaveipam.core.protocol.node_profile import Address, profile_from_document
 from weaveipam.core.protocol.requests.settings import SetProfile
@@ -47,6 +48,7 @@ class _Daemon:
     election: ElectionState
     proxy: ProxyHealth
     inputs: Inputs = field(default_factory=lambda: Inputs(None, None))
+    findings: Sequence[Problem] = ()
     seen: object = None
     revision: object = None
     elect_at: float = 0.0
@@ -172,9 +174,7 @@ class Segment:
 
     def findings(self) -> list[tuple[str, str]]:
         """The node and the kind of each finding."""
-        return sorted(
-            (name, it.kind) for name, daemon in self._running.items() for it in daemon.election.findings()
-        )
+        return sorted((name, it.kind) for name, daemon in self._running.items() for it in daemon.findings)
 
     def add_service(self, service: str, nodes: str) -> None:
         """Creates a Service with endpoints on these nodes."""
@@ -362,6 +362,7 @@ class Segment:
         )
         outcome = daemon.election.step(daemon.inputs, now)
         daemon.elect_at = outcome.wake_at
+        daemon.findings = outcome.findings
         if announcer := self.hosts[name].announcer:
             announcer.note_version(daemon.election.table.version, now)
         self.elections += 1

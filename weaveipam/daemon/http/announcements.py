@@ -23,11 +23,11 @@ from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_docum
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool
 from weaveipam.daemon.events import RecentEvents
-from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, reply
+from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
 from weaveipam.errors import RequestError, WeaveipamError
 
 PollAnnouncements: TypeAlias = Callable[[NodeProfile | None, str | None, float, str | None], Awaitable[bytes]]

@@ -72,6 +72,8 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
         following.cancel()
 
     assert ["b", "a"] == [json.loads(answer)["addresses"][0]["node"] for answer in (before, after)]
+    assert [("192.0.2.5", "a/b")] == [(address, it.name) for address, it in announcements.held()]
+    assert [True, False] == [*map(announcements.has, ("192.0.2.5", "192.0.2.6"))]
     assert logged[0].subgroup(ZeroDivisionError)
 
 

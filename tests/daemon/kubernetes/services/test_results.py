@@ -93,6 +93,7 @@ class Daemon:
 
     def __init__(self, world: World) -> None:
         self.state = ElectionState(ME, dict(world.hosts), 0)
+        self.addresses: dict[str, object] = dict.fromkeys(ADDRESSES)
         self._world = world
         self._seen: dict[str, object] = {}
 
@@ -114,7 +115,10 @@ class Daemon:
             )
             members = MemberList(tuple(views), is_partial=True)
         self._seen = seen
-        return self.state.step(inputs._replace(services=changes, members=members), world.now).profile
+        self.outcome = self.state.step(inputs._replace(services=changes, members=members), world.now)
+        for address, services in self.outcome.addresses.items():
+            self.addresses[address] = services and sorted(services)
+        return self.outcome.profile
 
 
 def change_service(world: World, rng: Random) -> None:
@@ -268,12 +272,16 @@ def compare_with_full_election(seed: int, results: type[ElectionResults] = Elect
                 node_addresses=[*inputs.node_addresses, f"step-{number}"],
             ),
             world.now,
-        ).profile
+        )
         profile = daemon.step()
         world.published = world.published if profile is None else profile
 
         response = json.loads(oracle.table.encode())
-        assert (expected, response) == (profile, json.loads(daemon.state.table.encode()))
+        assert (expected.profile, response) == (profile, json.loads(daemon.state.table.encode()))
+        assert (expected.findings, expected.outages) == (daemon.outcome.findings, daemon.outcome.outages)
+        for address in ADDRESSES:
+            services = expected.addresses.get(address)
+            assert (services and sorted(services)) == daemon.addresses[address]
         if number % 3 == 0:
             client.receive(parse_response(json.loads(daemon.state.table.encode(client.response.version))))
             assert {choice.address: choice for choice in parse_response(response).choices} == client.choices
@@ -328,6 +336,7 @@ def test_the_work_follows_the_change(size: int) -> None:
         count, election, version = results.count, results.election, table.version
         world.published = daemon.step() or world.published
         changes = json.loads(table.encode(version))
+        assert results.count - count + len(changes["removed"]) == len(daemon.outcome.addresses)
         return (
             results.count - count,
             results.election is not election,
@@ -357,23 +366,3 @@ def test_the_work_follows_the_change(size: int) -> None:
         plain_profile(new, 16),
     )
     assert (2, True) == work()[:2], "only the addresses of the dead node have no incumbent"
-
-
-def test_an_address_stays_visible_while_it_is_elected_again() -> None:
-    """`check` reads the results from another thread, and would otherwise omit a fault during a failover."""
-    world = World({name: plain_profile(name) for name in NAMES})
-    world.services["a/0"] = service = AnnouncedService("a/0", [Announced(ADDRESSES[0], "local")], False, [ME])
-    daemon, seen = Daemon(world), set()
-    daemon.step()
-
-    class Observed(list[Announced]):
-        """Addresses that look at the results whenever the election reads one of them."""
-
-        def __getitem__(self, index: Any) -> Any:
-            seen.add(daemon.state.results.is_affected_by(Fault("any", "", version=4)))
-            return super().__getitem__(index)
-
-    world.services["a/0"] = service._replace(addresses=Observed(service.addresses), endpoints=["n1"])
-    daemon.step()
-
-    assert {True} == seen

@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.status import (
     ServicePools,
 )
 from weaveipam.daemon.kubernetes.services.cache import ServiceCache
-from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
+from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs, Outcome
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
 from weaveipam.daemon.kubernetes.services.outages import AnnouncementState, OutageTimer
 from weaveipam.daemon.kubernetes.services.presence import ClusterView
@@ -100,20 +100,22 @@ class ElectionLoop:
         self._inputs = Inputs(None, None, servers=stored.servers, calico=stored.calico)
         """The inputs of the latest step."""
         self._stepped = asyncio.Condition()
-        """Its lock is held during each step, because the step changes `_state` in another thread."""
+        """Its lock is held during each step, which has `_state` to itself in another thread."""
         self._is_electing = False
-        self._outage_count: int | None = None
+        self._outcome = Outcome(None, math.inf)
+        self._addresses: dict[str, Sequence[AnnouncedService]] = {}
+        """All Service addresses, accumulated from `Outcome.addresses`."""
         self._outages = OutageTimer()
 
     def has(self, address: str) -> bool:
         """Returns whether an address, in canonical form, belongs to a Service."""
         if self._stored:
             return any(entry.address == address for item in self._stored.values() for entry in item.addresses)
-        return self._state.results.has(address)
+        return address in self._addresses
 
     def outages(self) -> int | None:
         """Returns the number of unannounced addresses in the latest election, or None if it is unknown."""
-        return self._outage_count
+        return None if self._outcome.outages is None else len(self._outcome.outages)
 
     def announcing(self) -> AnnouncementState:
         """Returns the state of the announcements, for `weaveipam check`."""
@@ -121,11 +123,11 @@ class ElectionLoop:
 
     def findings(self) -> list[Problem]:
         """Returns the faults of this node that keep it from serving Service addresses."""
-        return self._state.findings()
+        return [*self._outcome.findings]
 
     def held(self) -> list[tuple[str, AnnouncedService]]:
         """Returns the Service addresses on this node, each with each of its Services."""
-        return self._state.results.held()
+        return [(address, service) for address, services in self._addresses.items() for service in services]
 
     def wake(self) -> None:
         """Schedules an election. Call it when `reported`, `is_ready`, `is_cordoned` or `calico` changes."""
@@ -137,7 +139,7 @@ class ElectionLoop:
 
         Without any Services, the election can wait for the next report.
         """
-        if self._state.results.services or self._inputs.members is None:
+        if self._addresses or self._is_electing or self._inputs.members is None:
             self._due.set()
 
     async def poll(
@@ -196,7 +198,7 @@ class ElectionLoop:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_services())
             group.create_task(self._store_snapshots())
-            group.create_task(self._proxy.follow(lambda: bool(self._state.results.services), self._due.set))
+            group.create_task(self._proxy.follow(lambda: bool(self._addresses), self._due.set))
             while True:
                 self._new_report.clear()
                 self._due.clear()
@@ -224,10 +226,11 @@ class ElectionLoop:
                 self._needs_store.clear()
                 services, inputs = [*self._state.results.services.values()], self._inputs
                 snapshot = Snapshot(services, inputs.servers, self._state.hosts, inputs.calico)
+                prerequisites = self._state.prerequisites
             if inputs.services is not None:
                 await asyncio.to_thread(writer.write, snapshot)
-            if stored != self._state.prerequisites:
-                stored = self._state.prerequisites
+            if stored != prerequisites:
+                stored = prerequisites
                 await asyncio.to_thread(write_prerequisites, self._prerequisites_file, stored)
             await asyncio.sleep(STORE_S)
 
@@ -237,6 +240,7 @@ class ElectionLoop:
         inputs, hosts, prerequisites = await self._read_inputs(), state.hosts, state.prerequisites
         async with self._stepped:
             outcome = await asyncio.to_thread(state.step, inputs, time.monotonic())
+            self._publish(outcome)
             self._inputs, self._stored = inputs, None
             if outcome.profile is not None:
                 await self._ask(SetProfile(outcome.profile))
@@ -246,10 +250,16 @@ class ElectionLoop:
             self._needs_store.set()
         if prerequisites != state.prerequisites:
             self._needs_store.set()
-        outages = state.table.outages()
-        self._outage_count = None if outages is None else len(outages)
-        self._outages.update(outages or (), time.monotonic())
         return outcome.wake_at
+
+    def _publish(self, outcome: Outcome) -> None:
+        self._outcome = outcome
+        self._outages.update(outcome.outages or (), time.monotonic())
+        for address, services in outcome.addresses.items():
+            if services is None:
+                self._addresses.pop(address, None)
+            else:
+                self._addresses[address] = services
 
     async def _read_inputs(self) -> Inputs:
         last, calico = self._inputs, self.calico()

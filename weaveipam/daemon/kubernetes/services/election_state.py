@@ -22,13 +22,13 @@ from collections.abc import Mapping, Sequence
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from weaveipam.client.responses import CalicoDetection
+from weaveipam.client.responses import Announcement, CalicoDetection
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, IPVS, KUBE_PROXY, PROXY_RULES
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
-from weaveipam.daemon.http.announcement_table import AnnouncementTable, Summary
+from weaveipam.daemon.kubernetes.services.announcement_table import AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.declining import decline
 from weaveipam.daemon.kubernetes.services.election import NodeElection
@@ -75,12 +75,18 @@ class Inputs(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """The result of one step."""
+    """The result of one step, which later steps do not change."""
 
     profile: bytes | None
     """The profile that the daemon must publish, or None to keep the current one."""
     wake_at: float
     """When the outcome may change even if the inputs do not."""
+    findings: Sequence[Problem] = ()
+    """The faults that keep this node from serving addresses."""
+    outages: Sequence[Announcement] | None = None
+    """The addresses that no node serves, or None if that is unknown."""
+    addresses: Mapping[str, Sequence[AnnouncedService] | None] = {}
+    """`ElectionResults.services_on_interface` for each address that may have changed in this step."""
 
 
 class _View(NamedTuple):
@@ -169,11 +175,18 @@ class ElectionState:
             self._declined = declined
             profile = self._update_own(own, view.rules, inputs)
             self._update_election(view, [self._name])
+        stale = [*self.results.stale]
         self._update_table(inputs, own, now)
         timers.note_result(self.table.version, now)
         if own is None and inputs.is_enabled:
             profile = _interim_profile(members.published or b"", is_ready=inputs.is_ready)
-        return Outcome(None if members.published in (None, profile) else profile, self._wake_at(now))
+        return Outcome(
+            None if members.published in (None, profile) else profile,
+            self._wake_at(now),
+            tuple(self._verdict.findings(self.results.is_affected_by)),
+            self.table.outages(),
+            {address: self.results.services_on_interface(address) for address in stale},
+        )
 
     def acknowledge(self, now: float) -> bool:
         """
@@ -182,10 +195,6 @@ class ElectionState:
         Returns False, and notes nothing, if the report needs a step instead.
         """
         return bool(self.results.services) and self._timers.accept_repeated_report(self.table.version, now)
-
-    def findings(self) -> list[Problem]:
-        """Returns the faults that keep this node from serving addresses. Another thread may call it."""
-        return self._verdict.findings(self.results.is_affected_by)
 
     def _judge(self, own: NodeProfile | None, inputs: Inputs, now: float) -> NodeProfile | None:
         """Collects the evidence of all detectors, and returns this node's profile with the verdict."""

@@ -16,12 +16,11 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
-from ipaddress import ip_address
 from typing import NamedTuple, TypeVar
 
 from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Address, NodeProfile
-from weaveipam.daemon.http.announcement_table import Position
+from weaveipam.daemon.kubernetes.services.announcement_table import Position
 from weaveipam.daemon.kubernetes.services.candidates import PoolRules
 from weaveipam.daemon.kubernetes.services.election import NodeElection
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService, NodeChoice, parse_address
@@ -48,6 +47,8 @@ class Result(NamedTuple):
     """The last node other than this one that announced the address."""
     nodes: Collection[str] | None
     """The only nodes whose changes can alter the choice, or None if any node's can."""
+    needs: Collection[tuple[str, int]]
+    """The IP version with an empty device, and with the device from which this node forwards to others."""
 
 
 class ElectionResults:
@@ -64,7 +65,7 @@ class ElectionResults:
         self._users: dict[str, dict[str, int]] = {}
         """The Services that use each address, each with the index of the address among its own."""
         self._results: dict[str, Result] = {}
-        self._stale: set[str] = set()
+        self.stale: set[str] = set()
         """The addresses to elect again."""
         self._unheld: dict[str, float] = {}
         """When each address that its elected node does not hold starts to count as unannounced."""
@@ -72,6 +73,7 @@ class ElectionResults:
         """When `elect` may have a new result without any change."""
         self._chosen: Counter[tuple[str | None, str | None]] = Counter()
         self._fast: Counter[str | None] = Counter()
+        self._needs: Counter[tuple[str, int]] = Counter()
 
     def update_services(self, changes: Mapping[str, AnnouncedService | None]) -> None:
         """Replaces some Services, by name. None deletes a Service."""
@@ -80,7 +82,7 @@ class ElectionResults:
                 _tally(self.announcers, before.announcers, -1)
                 for entry in before.addresses:
                     self._users[entry.address].pop(name, None)
-                    self._stale.add(entry.address)
+                    self.stale.add(entry.address)
             if service is None:
                 self.services.pop(name, None)
                 continue
@@ -88,12 +90,12 @@ class ElectionResults:
             _tally(self.announcers, service.announcers, 1)
             for index, entry in enumerate(service.addresses):
                 self._users.setdefault(entry.address, {}).setdefault(name, index)
-                self._stale.add(entry.address)
+                self.stale.add(entry.address)
 
     def update_holdings(self, name: str, profile: NodeProfile | None) -> bool:
         """Replaces a node's profile. Returns False if it has changed so much that it needs `update_view`."""
         addresses = self.election.update_holdings(name, profile)
-        self._stale.update(self._users.keys() & (addresses or ()))
+        self.stale.update(self._users.keys() & (addresses or ()))
         return addresses is not None
 
     def update_view(self, election: NodeElection) -> None:
@@ -101,25 +103,24 @@ class ElectionResults:
         changes = election.changes_since(self.election)
         self.election = election
         if changes is None or len(changes.networks) > NETWORKS_MAX:
-            self._stale.update(self._users)
+            self.stale.update(self._users)
             return
-        self._stale.update(self._users.keys() & changes.addresses)
+        self.stale.update(self._users.keys() & changes.addresses)
         for text, result in self._results.items():
             if result.nodes is None or not changes.nodes.isdisjoint(result.nodes):
-                self._stale.add(text)
+                self.stale.add(text)
         for network in changes.networks:
-            self._stale.update(text for text, result in self._results.items() if result.address in network)
+            self.stale.update(text for text, result in self._results.items() if result.address in network)
 
     def elect(self, now: float) -> dict[str, Result | None]:
         """Returns the results that have changed since the last call. None means that the address is gone."""
         changes: dict[str, Result | None] = {}
         if now >= self.due_at:
-            self._stale.update(address for address, at in self._unheld.items() if self.due_at <= at <= now)
+            self.stale.update(address for address, at in self._unheld.items() if self.due_at <= at <= now)
             self.due_at = min((at for at in self._unheld.values() if at > now), default=math.inf)
-        for address in self._stale:
-            before = self._results.get(address)  # another thread must keep seeing it until it is replaced
+        for address in self.stale:
+            before = self._results.pop(address, None)
             if not self._users.get(address):
-                self._results.pop(address, None)
                 self._users.pop(address, None)
                 self._unheld.pop(address, None)
                 after = None
@@ -127,9 +128,9 @@ class ElectionResults:
                 after = self._results[address] = self._elect_address(address, before, now)
             if (before and before[:2]) != (after and after[:2]):
                 changes[address] = after
-                self._count_links(before, -1)
-                self._count_links(after, 1)
-        self._stale = set()
+            self._count_links(before, -1)
+            self._count_links(after, 1)
+        self.stale = set()
         return changes
 
     def substitutable(self, declined: Iterable[Address]) -> Iterator[NodeChoice]:
@@ -139,10 +140,10 @@ class ElectionResults:
         `declined` are the addresses that this node already leaves to others, which come first.
         """
         own = (key for key, it in self._results.items() if it.choice.here or it.choice.chosen == self._me)
-        for address in dict.fromkeys((*map(str, declined), *sorted({*own, *self._stale}))):
+        for address in dict.fromkeys((*map(str, declined), *sorted({*own, *self.stale}))):
             if users := sorted(self._users.get(address, {}).items()):
                 services = [self.services[name] for name, _ in users]
-                if address in self._stale:
+                if address in self.stale:
                     choice = self.election.choose(services[0].addresses[users[0][1]], services)
                 else:
                     choice = self._results[address].choice
@@ -167,24 +168,17 @@ class ElectionResults:
                     yield entry.address
 
     def is_affected_by(self, fault: Fault) -> bool:
-        """Returns whether a fault of this node can harm an existing Service. Another thread may call it."""
-        choices = [it.choice for it in [*self._results.values()] if it.address.version == fault.version]
-        if fault.effect != "local-only":
-            return bool(choices) or not fault.version
-        names = (name for it in choices if it.here and it.device == fault.device for name in it.services)
-        services = filter(None, map(self.services.get, names))
-        return any(not service.is_local and {*service.endpoints} - {self._me} for service in services)
+        """Returns whether a fault of this node can harm an existing Service."""
+        device = fault.device if fault.effect == "local-only" else ""
+        return not fault.version or (device, fault.version) in self._needs
 
-    def has(self, address: str) -> bool:
-        """Returns whether a Service has an address. It is safe to call from another thread."""
-        return address in self._users
-
-    def held(self) -> list[tuple[str, AnnouncedService]]:
-        """Returns the addresses on this node's interfaces with their Services. Another thread may call it."""
-        here = [result.choice for result in [*self._results.values()] if result.choice.here]
-        choices = [choice for choice in here if choice.mode != "layer2"]
-        pairs = ((choice.address, self.services.get(name)) for choice in choices for name in choice.services)
-        return [(address, service) for address, service in pairs if service]
+    def services_on_interface(self, address: str) -> tuple[AnnouncedService, ...] | None:
+        """Returns an address's Services if it is on an interface of this node. None if no Service has it."""
+        if not (names := self._users.get(address)):
+            return None
+        result = self._results.get(address)
+        is_on_interface = result and result.choice.here and result.choice.mode != "layer2"
+        return tuple(self.services[name] for name in names if is_on_interface)
 
     def watched(self) -> list[WatchedLink]:
         """Returns the links of other hosts that this node probes."""
@@ -208,9 +202,11 @@ class ElectionResults:
             if nodes is not None and previous_node is not None:
                 nodes = (*nodes, previous_node)
         choice = self._time_takeover(choice, now)
-        return Result(
-            users[0], choice, before.address if before else ip_address(address), previous_node, nodes
-        )
+        parsed = parse_address(address)
+        needs = [("", parsed.version)]
+        if choice.here and any(not it.is_local and {*it.endpoints} - {self._me} for it in services):
+            needs.append((choice.device or "", parsed.version))
+        return Result(users[0], choice, parsed, previous_node, nodes, needs)
 
     def _time_takeover(self, choice: NodeChoice, now: float) -> NodeChoice:
         """Returns a choice as an outage if no elected node has taken the address for `UNHELD_S`."""
@@ -225,6 +221,7 @@ class ElectionResults:
     def _count_links(self, result: Result | None, step: int) -> None:
         if result is None:
             return
+        _tally(self._needs, result.needs, step)
         if result.choice.chosen:
             _tally(self._chosen, [(result.choice.chosen, result.choice.device)], step)
         if result.choice.is_fast:

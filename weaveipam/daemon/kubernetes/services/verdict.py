@@ -125,7 +125,7 @@ class OwnVerdict:
         return tuple(fault for _, fault in sorted((faults | confirmed).items()))
 
     def findings(self, matters: Callable[[Fault], bool]) -> list[Problem]:
-        """Returns a finding for each confirmed fault that `matters`. Another thread may call it."""
+        """Returns a finding for each confirmed fault that `matters`."""
         problems = []
         for fault in self._confirmed.values():
             advice = _cause_of(fault).advice.format(device=fault.device)

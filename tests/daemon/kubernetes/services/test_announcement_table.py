@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from weaveipam.daemon.http.announcement_table import VERSIONS_MAX, AnnouncementTable, Summary
+from weaveipam.daemon.kubernetes.services.announcement_table import VERSIONS_MAX, AnnouncementTable, Summary
 from weaveipam.daemon.kubernetes.services.model import NodeChoice
 from weaveipam.routing.services.choice import parse_response
 from weaveipam.routing.services.session import Session

@@ -208,6 +208,7 @@ def run_seed(seed: int) -> str:
                 assert any("port_security" in line for line in history), "a filter is imagined"
                 segment.run(2 * MEMORY_S[0] + CALM_S)
             segment.assert_calm()
+            assert {0} == segment.outages(), "an outage is reported"
             assert not segment.findings(), f"there are findings: {segment.findings()}"
     except AssertionError as error:
         changes = (f"{at:.2f} {name} {verb} {address}" for at, name, verb, address in segment.changes)
@@ -249,6 +250,7 @@ def _check_verdict(segment: Segment, rng: Random, history: list[str]) -> None:
         next(fault)
     segment.run(VERDICT_S)
     assert not has_fit_node or {*names} == dict(segment.findings()).keys(), "the wrong nodes are reported"
+    assert not has_fit_node or {0} == segment.outages(), "a completed failover counts as an outage"
     if has_fit_node and names:
         segment.add_service(service := f"new-{len(history)}", "".join(names))
         broken.append(segment.addresses[service])

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
@@ -176,6 +177,10 @@ class Segment:
         """The node and the kind of each finding."""
         return sorted((name, it.kind) for name, daemon in self._running.items() for it in daemon.findings)
 
+    def outages(self) -> set[int]:
+        """The values that the daemons export as the number of unannounced addresses."""
+        return {len(daemon.election.table.outages() or ()) for daemon in self._running.values()}
+
     def add_service(self, service: str, nodes: str) -> None:
         """Creates a Service with endpoints on these nodes."""
         self.addresses[service] = ip_address("10.0.1.0") + len(self.addresses)
@@ -288,7 +293,9 @@ class Segment:
             return None
         report, now = profile_from_document(request.document), self.cluster.now
         if report != daemon.inputs.report or not daemon.election.acknowledge(now):
-            daemon.inputs = daemon.inputs._replace(report=report, reported_at=now)
+            # The daemon recognizes a new report by its time, and a real clock advances between two reports.
+            at = max(now, math.nextafter(daemon.inputs.reported_at, math.inf))
+            daemon.inputs = daemon.inputs._replace(report=report, reported_at=at)
             self._elect(name, daemon, now)
         return choice.parse_response(json.loads(daemon.election.table.encode(request.since)))
 

@@ -129,8 +129,8 @@ class Announcement(TypedDict):
     """Whether any node announces the address."""
     reason: str
     """
-    `NoEndpoints`, `AddressInUse`, `NoNode` or `NotHeld`, or empty if the address is announced. While an
-    address moves, `NoNode` can last for a few seconds.
+    `NoEndpoints`, `AddressInUse`, `NoNode`, `NoFitNode` or `NotHeld`, or empty if the address is served.
+    While an address moves, `NoNode` can last for a few seconds.
     """
     chosen: str | None
     """The node elected for a layer 2 address, even while another host or an absent node has the address."""

@@ -36,7 +36,7 @@ class Choice(NamedTuple):
     The interface for a local address, if this node is elected. It is set even before `here` becomes true.
     """
     reason: str = ""
-    """A one-word reason why no node announces the address, or an empty string if one does."""
+    """A one-word reason why no node serves the address, or an empty string if one does."""
     is_own: bool = False
     """Whether the address is this node's own node IP, as Kubernetes or the other members know it."""
     previous: Address | None = None

@@ -246,7 +246,9 @@ class Planner:
 
     def _warnings(self, choices: Iterable[Choice], now: float) -> Iterator[Report]:
         """Reports addresses that this node cannot hold, and unannounced addresses that have endpoints."""
-        unannounced = {it.address: it.why for it in choices if it.reason not in {"", "NoEndpoints"}}
+        unannounced = {
+            it.address: it.why for it in choices if it.reason not in {"", "NoEndpoints", "NoFitNode"}
+        }
         self._unannounced = {key: self._unannounced.get(key, now + SETTLING_S) for key in unannounced}
         reasons = {address: why for address, why in unannounced.items() if now >= self._unannounced[address]}
         reasons |= {address: why for address, (_, why) in self.failures.items()}

@@ -13,7 +13,7 @@ import pytest
 from ring.ring import Peer
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.config.pools import parse_pool
-from weaveipam.core.protocol.fitness import API, KUBE_PROXY, Effect, Fault
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, KUBE_PROXY, Effect, Fault
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Link, LocalReport, NodeProfile, ProbeResults, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, MemberView, ServicePools
@@ -165,7 +165,9 @@ def change_node(world: World, rng: Random) -> None:
         "eth1", (ip_interface(rng.choice([f"10.1.0.{name[1:]}/24", "fd00::1/64", "10.0.0.201/32"])),), "mac"
     )
     scope = rng.choice(["", "", "eth0", "eth1"]), rng.choice([0, 4]), rng.choice(["", "", "local"])
-    fault = Fault("kind", "why", rng.choice(get_args(Effect)), *scope, frozenset(rng.sample(ADDRESSES, 3)))
+    fault = Fault(
+        ADDRESS_FILTERED, "why", rng.choice(get_args(Effect)), *scope, frozenset(rng.sample(ADDRESSES, 3))
+    )
     fault = fault._replace(needs=rng.choice(["", API, KUBE_PROXY]))
     changes: list[dict[str, Any]] = [
         {"links": (link._replace(state=rng.choice(["recovering", "down", "unused"])),)},

@@ -14,11 +14,11 @@ from weaveipam.client.documents import is_outage
 from weaveipam.core.protocol import fitness
 from weaveipam.core.protocol.node_profile import CONFLICTS_MAX
 from weaveipam.daemon.kubernetes.services.prerequisites import find_losses
-from weaveipam.daemon.kubernetes.services.results import UNHELD_S
+from weaveipam.daemon.kubernetes.services.results import TRIAL_S, UNHELD_S
 from weaveipam.daemon.kubernetes.services.verdict import OwnVerdict
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.filter_watch import MEMORY_S
-from weaveipam.routing.services.messages import SetRules
+from weaveipam.routing.services.messages import Mode, SetRules
 
 pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
@@ -119,6 +119,66 @@ def test_a_broken_address_moves_only_to_a_fit_node() -> None:
 
     assert "" == takers(segment)
     assert "a has lost its IPv4 default route" in segment.entry("b", "a")["why"]
+
+
+@pytest.mark.parametrize("kind", UNFIT)
+def test_a_broken_address_without_a_fit_node_is_an_outage(kind: Kind) -> None:
+    """All daemons count an address that is broken on its only eligible node, until that is repaired."""
+    segment = healthy("ab")
+    segment.change("a", is_local=True)
+    segment.run(5)
+    fault = begin(segment, kind, "a")
+    segment.run(VERDICT_S)
+    assert {int(kind in BREAKING)} == segment.outages()
+
+    next(fault, None)
+    segment.run(20)
+
+    assert ({0}, []) == (segment.outages(), segment.changes)
+
+
+@pytest.mark.parametrize(
+    ("address", "endpoints", "count"), [("192.0.2.1", "a", 1), ("192.0.2.1", "ab", 0), ("10.0.0.1", "ab", 1)]
+)
+def test_an_outage_without_an_elected_node(address: str, endpoints: str, count: int) -> None:
+    """A `remote` address, or a node's own, counts only if it is broken on all nodes that have it."""
+    segment = healthy()
+    segment.add_service("new", endpoints)
+    segment.change("new", is_local=True, addresses=[Announced(address, "remote")])
+    begin(segment, Faults.lost_default_route, "a")
+    segment.run(VERDICT_S)
+
+    assert {count} == segment.outages()
+
+
+@pytest.mark.parametrize(("names", "mode"), [("ab", "layer2"), ("abcde", "layer2"), ("abc", "local")])
+def test_a_filter_on_every_node_is_one_long_outage(names: str, mode: Mode) -> None:
+    """The outage continues while the address tries further nodes, and ends with the filter."""
+    segment = Segment(names, mode=mode)
+    segment.endpoints.update(dict.fromkeys(names[1:], ""))
+    segment.filtered.update(names)
+    segment.run(2 * VERDICT_S)
+    for _ in range(70):
+        assert {1} == segment.outages()
+        segment.run(5)
+
+    segment.filtered.clear()
+    segment.run(TRIAL_S)
+
+    assert {0} == segment.outages()
+
+
+def test_a_rollout_beside_a_filtered_node_is_no_outage() -> None:
+    """The filtered node is elected while the holder restarts, but the address keeps working."""
+    segment = healthy("ab")
+    segment.filtered.add("a")
+    segment.run(3 * VERDICT_S)
+    segment.stop("b")
+    segment.run(20)
+    segment.start("b")
+    segment.run(10)
+
+    assert {0} == segment.outages()
 
 
 def test_a_family_without_services_is_not_reported() -> None:

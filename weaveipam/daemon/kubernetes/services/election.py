@@ -33,6 +33,7 @@ from typing import NamedTuple, TypeVar
 
 from weaveipam.client import responses
 from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED
 from weaveipam.core.protocol.node_profile import Address, Network, NodeProfile
 from weaveipam.daemon.kubernetes.services.candidates import (
     EXCLUDED_ADVICE,
@@ -56,6 +57,7 @@ SUBNETS_MAX = 64
 """The most subnets whose reserved addresses are reported, because each node may have a subnet of its own."""
 UNFIT_MAX = 20
 """The most faults that are listed, because all nodes may have the same one."""
+_NO_FIT_NODE = "{} {}, but no fit node is eligible"
 _REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 
@@ -166,7 +168,7 @@ class NodeElection:
 
         An ordinary local address is with a steady node that can serve it as an incumbent, or else has an
         endpoint while all nodes are fit. Only another holder, or another node with an endpoint, can then take
-        it. A remote address is announced while one candidate remains.
+        it. A remote address is served while one fit candidate remains.
         """
         address = parse_address(choice.address)
         if choice.address in self._owners or address in self._roles:
@@ -181,7 +183,7 @@ class NodeElection:
             if choice.here:
                 return (self._me,)
             witness = next(iter(self._remote_candidates(address, rule, services)), None)
-            return None if witness is None else (self._me, witness)
+            return None if witness is None or witness in self.presence.faults else (self._me, witness)
         segment, node = self._candidates.local(rule, address), choice.chosen
         if node not in segment.steady or address in self._profiles[node].conflicts:
             return None
@@ -235,6 +237,13 @@ class NodeElection:
             return False
         terms = self._profiles[choice.node].terms
         return terms is not None and choice.address not in terms
+
+    def is_held_behind_filter(self, choice: NodeChoice) -> bool:
+        """Returns whether the elected node holds an address, and has found that the network drops it."""
+        if choice.chosen is None or choice.chosen not in self._terms.get(choice.address, {}):
+            return False
+        filters = (it for it in self.presence.faults.get(choice.chosen, ()) if it.kind == ADDRESS_FILTERED)
+        return any(fault.breaks(choice.address, has_endpoint=True) for fault in filters)
 
     def with_previous(self, choice: NodeChoice, node: str | None) -> NodeChoice:
         """
@@ -364,6 +373,10 @@ class NodeElection:
             return choice._replace(why=f"{why}, which is down", reason="AddressInUse")
         if required is not None and owner not in required:
             return choice._replace(why=f"{why}, which has no ready endpoint", reason="AddressInUse")
+        version = parse_address(choice.address).version
+        for fault in self.presence.faults.get(owner, ()):
+            if fault.covers("", version, choice.mode) and fault.effect == "broken":
+                return choice._replace(announced=True, why=f"{why}, which {fault.why}", reason="NoFitNode")
         return choice._replace(announced=True, why=why)
 
     def _choose_local(
@@ -490,9 +503,11 @@ class NodeElection:
                 node=holder, why=f"it answers for the address, and {node} is isolated from the other daemons"
             )
         fault = segment.verdicts.breaking(node, choice.address, services)
-        why = f"{node} {fault.why}, but no fit node is eligible" if fault else _explain_choice(node, services)
+        why = _NO_FIT_NODE.format(node, fault.why) if fault else _explain_choice(node, services)
         why += f". {holder} also answers for it" if holder else ""
-        return choice._replace(node=node, here=is_me, why=why, second=holder, is_broken=bool(fault))
+        return choice._replace(
+            node=node, here=is_me, why=why, second=holder, reason="NoFitNode" if fault else ""
+        )
 
     def _choose_remote(
         self, choice: NodeChoice, rule: Rule, services: Sequence[AnnouncedService]
@@ -514,7 +529,12 @@ class NodeElection:
         fault = verdicts.breaking(self._me, choice.address, services)
         if fault and self._me in nodes and not verdicts.substitutes(fault.needs).isdisjoint(nodes):
             return choice._replace(announced=True, why=f"this node {fault.why}")
-        return choice._replace(here=self._me in nodes, announced=True, why=why)
+        choice = choice._replace(here=self._me in nodes, announced=True, why=why)
+        has_endpoints = any(service.endpoints for service in services)
+        is_outage = has_endpoints and verdicts.is_broken_on_all(nodes, choice.address, services)
+        if is_outage and (fault := verdicts.breaking(node := min(nodes), choice.address, services)):
+            return choice._replace(why=_NO_FIT_NODE.format(node, fault.why), reason="NoFitNode")
+        return choice
 
     def _explain_no_node(self, address: Address, services: Sequence[AnnouncedService]) -> str:
         """Explains why no node announces an address, although its segment has candidates."""

@@ -49,7 +49,7 @@ class NodeChoice(NamedTuple):
     here: bool = False
     why: str = ""
     announced: bool = False
-    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode", "NotHeld"] = ""
+    reason: Literal["", "NoEndpoints", "AddressInUse", "NoNode", "NoFitNode", "NotHeld"] = ""
     chosen: str | None = None
     device: str | None = None
     owner: str | None = None
@@ -58,8 +58,6 @@ class NodeChoice(NamedTuple):
     is_fast: bool = False
     rechecks: bool = False
     other_devices: Sequence[str] = ()
-    is_broken: bool = False
-    """Whether `node` cannot serve the address. The HTTP API shows this only in `why`."""
 
     def document(self) -> responses.Announcement:
         """Returns the choice in the format of the HTTP API."""

@@ -186,7 +186,7 @@ def _predict_address(
     # An address that no node could announce would fail as soon as the Service has pods again.
     assumed = services if has_endpoints else [it._replace(endpoints=[*view.profiles, ""]) for it in services]
     choice = election.choose(announced, assumed)
-    if choice.is_broken or not choice.announced:
+    if choice.reason:
         return result("blocked", choice.why)
     if not has_endpoints:
         return result("idle", "no endpoint is ready")

@@ -34,7 +34,7 @@ class Verdicts:
         effects = {name: {fault.effect for fault in found} for name, found in faults.items()}
         self._local_only = steady.intersection(name for name in faults if effects[name] == {"local-only"})
         self._selective = steady.intersection(name for name in faults if effects[name] == {"selective"})
-        broken = [name for name in faults if "broken" in effects[name]]
+        self._broken = broken = frozenset(name for name in faults if "broken" in effects[name])
         self._unbroken = steady.difference(broken), responsive.difference(broken)
 
     def substitutes(self, prerequisite: str) -> frozenset[str]:
@@ -50,6 +50,14 @@ class Verdicts:
             if fault.breaks(address, has_endpoint=any(name in service.endpoints for service in services)):
                 return fault
         return None
+
+    def is_broken_on_all(
+        self, nodes: frozenset[str], address: str, services: Sequence[AnnouncedService]
+    ) -> bool:
+        """Returns whether none of these nodes can serve an address."""
+        if len(nodes) > len(self.faults):
+            return False
+        return all(self.breaking(name, address, services) for name in nodes - self._broken)
 
     def ranks(
         self, address: str, services: Sequence[AnnouncedService], incumbents: Iterable[str]

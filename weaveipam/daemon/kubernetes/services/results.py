@@ -34,6 +34,9 @@ NETWORKS_MAX = 64
 """If more networks change at once, electing all addresses is cheaper than searching the networks for them."""
 UNHELD_S = 30.0
 """Seconds after which an address that its elected node does not hold counts as unannounced."""
+TRIAL_S = 60.0
+"""Seconds within which an address leaves its new node if the network filters it there."""
+_ON_TRIAL = "the network has filtered it on several nodes in a row, and {} is still testing it"
 _UNHELD = "{} is elected, but has not taken it. See `weaveipam announcements` and `weaveipam check` there"
 
 
@@ -69,6 +72,8 @@ class ElectionResults:
         """The addresses to elect again."""
         self._unheld: dict[str, float] = {}
         """When each address that its elected node does not hold starts to count as unannounced."""
+        self._trials: dict[str, float] = {}
+        """When each address that has left a node because of a filter has proved to work on its new node."""
         self.due_at = math.inf
         """When `elect` may have a new result without any change."""
         self._chosen: Counter[tuple[str | None, str | None]] = Counter()
@@ -116,13 +121,15 @@ class ElectionResults:
         """Returns the results that have changed since the last call. None means that the address is gone."""
         changes: dict[str, Result | None] = {}
         if now >= self.due_at:
-            self.stale.update(address for address, at in self._unheld.items() if self.due_at <= at <= now)
-            self.due_at = min((at for at in self._unheld.values() if at > now), default=math.inf)
+            timers = [*self._unheld.items(), *self._trials.items()]
+            self.stale.update(address for address, at in timers if self.due_at <= at <= now)
+            self.due_at = min((at for _, at in timers if at > now), default=math.inf)
         for address in self.stale:
             before = self._results.pop(address, None)
             if not self._users.get(address):
                 self._users.pop(address, None)
                 self._unheld.pop(address, None)
+                self._trials.pop(address, None)
                 after = None
             else:
                 after = self._results[address] = self._elect_address(address, before, now)
@@ -201,12 +208,33 @@ class ElectionResults:
             choice = self.election.with_previous(choice, previous_node)
             if nodes is not None and previous_node is not None:
                 nodes = (*nodes, previous_node)
+        if before:
+            choice = self._time_trial(before.choice, choice, now)
         choice = self._time_takeover(choice, now)
         parsed = parse_address(address)
         needs = [("", parsed.version)]
         if choice.here and any(not it.is_local and {*it.endpoints} - {self._me} for it in services):
             needs.append((choice.device or "", parsed.version))
         return Result(users[0], choice, parsed, previous_node, nodes, needs)
+
+    def _time_trial(self, before: NodeChoice, choice: NodeChoice, now: float) -> NodeChoice:
+        """
+        Returns a choice as an outage while its address moves from one filtered node to the next.
+
+        Only a holder can detect a filter, so a large cluster never runs out of nodes that seem fit.
+        """
+        address, is_outage = choice.address, before.reason == "NoFitNode"
+        until = self._trials.pop(address, now)
+        if before.chosen != choice.chosen and self.election.is_held_behind_filter(before):
+            is_outage |= now < until
+            until = now + TRIAL_S
+        if now >= until:
+            return choice
+        self._trials[address] = until
+        self.due_at = min(self.due_at, until)
+        if is_outage and choice.chosen and not choice.reason:
+            return choice._replace(reason="NoFitNode", why=_ON_TRIAL.format(choice.chosen))
+        return choice
 
     def _time_takeover(self, choice: NodeChoice, now: float) -> NodeChoice:
         """Returns a choice as an outage if no elected node has taken the address for `UNHELD_S`."""

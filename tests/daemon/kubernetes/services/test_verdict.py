@@ -91,6 +91,17 @@ def test_what_is_true_of_all_nodes_moves_nothing(kind: Kind) -> None:
     assert ([], []) == (segment.changes, segment.findings())
 
 
+@pytest.mark.parametrize("names", ["a", "abc"])
+def test_a_firewall_reload_on_all_nodes_is_an_outage(names: str) -> None:
+    """Every node and every address is reported, although no node has kube-proxy's rules to compare with."""
+    segment = healthy(names)
+    segment.flushed.update(names)
+    segment.run(VERDICT_S)
+
+    assert [(name, fitness.RULES_LOST) for name in names] == segment.findings()
+    assert ({len(names)}, []) == (segment.outages(), segment.changes)
+
+
 def test_an_advertised_route_may_expire_later_elsewhere() -> None:
     """An IPv6 default route breaks addresses only once all kernels have had time to delete theirs."""
     verdict, name = OwnVerdict("a"), fitness.DEFAULT_ROUTE[6]
@@ -226,7 +237,7 @@ def test_removing_kube_proxy_moves_nothing() -> None:
     segment.flushed.update("abc")
     segment.run(VERDICT_S)
 
-    assert "" == takers(segment)
+    assert ("", {0}) == (takers(segment), segment.outages())
 
 
 def test_verdicts_count_once_all_daemons_support_them() -> None:

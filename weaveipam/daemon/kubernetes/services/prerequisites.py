@@ -2,7 +2,8 @@
 Detects that this node has lost something that it needs to serve addresses. This module performs no I/O.
 
 A network can lack a gateway, and a cluster can lack kube-proxy. So a prerequisite is *lost* only if this node
-has had it before, and another node has it now.
+has had it before, and another node has it now. kube-proxy's rules are also lost if a healthy kube-proxy lacks
+them, because a firewall reload can reach all nodes.
 """
 
 from __future__ import annotations
@@ -38,5 +39,8 @@ def remember(known: Mapping[str, bool], observed: Mapping[str, bool]) -> dict[st
 def find_losses(known: Mapping[str, bool], elsewhere: Container[str]) -> Iterator[Evidence]:
     """Yields the evidence for each lost prerequisite, given those that other live nodes have."""
     for name, fault in _LOSSES.items():
-        if known.get(name) is False and name in elsewhere:
+        is_expected = name in elsewhere or (
+            fault.kind == fitness.RULES_LOST and known.get(fitness.KUBE_PROXY)
+        )
+        if known.get(name) is False and is_expected:
             yield Evidence(fault._replace(needs=name), _CONFIRM_S.get(name))

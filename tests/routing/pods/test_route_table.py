@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from ipaddress import ip_address, ip_network
 
 import pytest
@@ -28,7 +29,7 @@ NEIGHBOURS = {4: ip_address("172.30.0.2"), 6: ip_address("fd30:0::2")}
 def test_a_route_is_read_as_it_was_set(host: str, text: str) -> None:
     """The kernel returns the route that was set, whichever kind of route it has replaced."""
     prefix = ip_network(text)
-    hops = [Hop(None), Hop(NEIGHBOURS[prefix.version]), Hop(None)]
+    hops = [Hop(None), Hop(NEIGHBOURS[prefix.version]), Hop(NEIGHBOURS[6]), Hop(None)]
 
     def change() -> list[list[KernelRoute]]:
         found = []
@@ -40,3 +41,14 @@ def test_a_route_is_read_as_it_was_set(host: str, text: str) -> None:
             return [*found, read_routes(netlink, MARK, 0)]
 
     assert within(host, change) == [*([KernelRoute(prefix, MARK.metric, hop)] for hop in hops), []]
+
+
+def test_a_route_is_cheap_to_set(host: str, steps: Callable[[Callable[[], object]], int]) -> None:
+    """A route takes few function calls, because a node that joins a large cluster sets 20,000 of them."""
+    prefixes, hop = [*ip_network("10.32.0.0/16").subnets(7)], Hop(NEIGHBOURS[4])
+
+    with within(host, Netlink) as netlink:
+        calls = steps(lambda: netlink.change([set_route(prefix, hop, MARK) for prefix in prefixes]))
+        assert len(prefixes) == len(read_routes(netlink, MARK, 0))
+
+    assert calls / len(prefixes) < 100

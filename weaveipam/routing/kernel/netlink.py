@@ -1,7 +1,7 @@
 """
 A small rtnetlink client that reads and changes the kernel's links, addresses, neighbours and routes.
 
-pyroute2 only encodes the requests. They travel over a plain socket, so that many changes can be
+pyroute2 only encodes most requests. They travel over a plain socket, so that many changes can be
 sent in one batch. The kernel acknowledges each change separately, and still applies the others if one fails.
 """
 
@@ -140,7 +140,7 @@ class Netlink(socket.socket):
         """
         Applies changes in batches. Returns the error of each request, or None where it succeeded.
 
-        A request can also be the result of `encode_change`.
+        A request can also be the result of `encode_change` or `pack_change`.
 
         Raises:
             OSError: the kernel does not respond.
@@ -161,7 +161,7 @@ class Netlink(socket.socket):
             results += [responses[number] for number in sorted(responses)]
         return results
 
-    def apply(self, request: Request, ignored_errno: int = 0) -> None:
+    def apply(self, request: Request | bytes, ignored_errno: int = 0) -> None:
         """
         Applies one change, which must succeed.
 
@@ -220,6 +220,17 @@ class Subscription(socket.socket):
 def encode_change(request: Request) -> bytes:
     """Encodes a request for `Netlink.change`, which is worthwhile if the request is sent repeatedly."""
     return _encode(request, NLM_F_ACK)
+
+
+def pack_change(kind: int, flags: int, header: bytes, values: Mapping[int, bytes]) -> bytes:
+    """Encodes a request from its packed parts, for changes that are too many for pyroute2's slow encoder."""
+    body = header + b"".join(map(pack_attribute, values, values.values()))
+    return HEADER.pack(HEADER.size + len(body), kind, NLM_F_REQUEST | NLM_F_ACK | flags, 0, 0) + body
+
+
+def pack_attribute(number: int, value: bytes) -> bytes:
+    """Encodes an attribute, with its padding."""
+    return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), number) + value + bytes(-len(value) % 4)
 
 
 @lru_cache(maxsize=256)  # periodic reads repeat their requests, and encoding takes longer than the kernel

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
-from weaveipam.routing.kernel.netlink import ATTRIBUTE, attributes, split_attributes, string
+from weaveipam.routing.kernel.netlink import attributes, pack_attribute, split_attributes, string
 from weaveipam.routing.kernel.rules import Action
 
 Schema: TypeAlias = Mapping[str, tuple[int, Any]]
@@ -104,4 +104,4 @@ def _encode(number: int, kind: Any, value: Any) -> bytes:
     elif kind is not bytes:
         body = value.payload if isinstance(value, Object) else encode(kind, value)
     flags = 0 if isinstance(kind, type) else _NLA_F_NESTED
-    return ATTRIBUTE.pack(ATTRIBUTE.size + len(body), flags | number) + body + bytes(-len(body) % 4)
+    return pack_attribute(flags | number, body)

@@ -1,4 +1,4 @@
-"""Reads and looks up the kernel's routes. The functions raise OSError if netlink fails."""
+"""Reads, looks up and encodes the kernel's routes. The functions raise OSError if netlink fails."""
 
 from __future__ import annotations
 
@@ -9,10 +9,20 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
-from pyroute2.netlink.rtnl import RTM_GETROUTE
+from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
+from pyroute2.netlink.rtnl import RTM_DELROUTE, RTM_GETROUTE, RTM_NEWROUTE
 
 from weaveipam.routing.kernel.links import read_link
-from weaveipam.routing.kernel.netlink import FAMILIES, HOST_LENGTHS, Netlink, Request, attributes, integer
+from weaveipam.routing.kernel.netlink import (
+    FAMILIES,
+    HOST_LENGTHS,
+    Netlink,
+    Request,
+    attributes,
+    integer,
+    pack_change,
+)
+from weaveipam.routing.kernel.rules import word
 from weaveipam.routing.model import Address, Device, Prefix
 
 MAIN_TABLE = 254
@@ -20,6 +30,11 @@ RTN_UNICAST, RTN_LOCAL, RTN_UNREACHABLE = 1, 2, 7
 RTPROT_KERNEL, RTPROT_BOOT, RTPROT_STATIC, RTPROT_RA, RTPROT_DHCP = 2, 3, 4, 9, 16
 
 _RTMSG = struct.Struct("=BBxxBBxB4x")
+_RTMSG_CHANGE = struct.Struct("=BB3xBBBI")
+"""The fields of `rtmsg` that a change sets: family, prefix length, protocol, scope, type and flags."""
+_NOWHERE = 255
+"""The scope that, in a deletion, matches a route of any scope."""
+_ONLINK = 4
 _RTNEXTHOP = struct.Struct("=H2xi")
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY, _RTA_PREFSRC = 1, 4, 5, 6, 7
 _RTA_METRICS, _RTA_MULTIPATH, _RTA_TABLE, _RTA_VIA, _RTAX_MTU = 8, 9, 15, 18, 2
@@ -140,6 +155,35 @@ def decode_route(entry: bytes) -> Route:
 def _gateway(values: Mapping[int, bytes]) -> Address | None:
     packed = values.get(_RTA_GATEWAY) or values.get(_RTA_VIA, b"")[2:]  # `rtvia` starts with its family
     return ip_address(packed) if packed else None
+
+
+def encode_route(route: Route, *, is_present: bool) -> bytes:
+    """
+    Returns the request that replaces or deletes a route with at most one next hop, and without an MTU.
+
+    A gateway with a device is declared on-link, so it need not be in a subnet of that device.
+    """
+    prefix, flags = route.prefix, 0
+    values = {
+        _RTA_DST: prefix.network_address.packed,
+        _RTA_PRIORITY: word(route.metric),
+        _RTA_TABLE: word(route.table),
+    }
+    device, gateway = route.hops[0] if route.hops else (0, None)
+    if gateway and gateway.version == prefix.version:
+        values[_RTA_GATEWAY] = gateway.packed
+    elif gateway:
+        values[_RTA_VIA] = struct.pack("=H", FAMILIES[gateway.version]) + gateway.packed
+    if device:
+        values[_RTA_OIF] = word(device)
+        flags = _ONLINK if gateway and not gateway.is_link_local else 0
+    if route.source:
+        values[_RTA_PREFSRC] = route.source.packed
+    family, scope = FAMILIES[prefix.version], 0 if is_present else _NOWHERE
+    header = _RTMSG_CHANGE.pack(family, prefix.prefixlen, route.protocol, scope, route.kind, flags)
+    if is_present:
+        return pack_change(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, header, values)
+    return pack_change(RTM_DELROUTE, 0, header, values)
 
 
 def look_up(netlink: Netlink, address: Address, sender: Address | None = None) -> RouteLookup:

@@ -8,24 +8,18 @@ metric is higher than that of the usual host and pod routes, so our routes never
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
-from typing import Any, NamedTuple
-
-from pyroute2.netlink import NLM_F_CREATE, NLM_F_REPLACE
-from pyroute2.netlink.rtnl import RTM_DELROUTE, RTM_NEWROUTE
+from typing import NamedTuple
 
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.routing.kernel.netlink import FAMILIES, Netlink, Request
-from weaveipam.routing.kernel.routes import RTN_UNICAST, RTN_UNREACHABLE, Route, dump_routes
+from weaveipam.routing.kernel.netlink import Netlink
+from weaveipam.routing.kernel.routes import RTN_UNICAST, RTN_UNREACHABLE, Route, dump_routes, encode_route
 from weaveipam.routing.model import Address, NodeRoute, Prefix, RouteChange
 from weaveipam.routing.pods.plan import changes
 from weaveipam.system.log import PlainLog
 
-_NOWHERE = 255
-"""The scope that, in a deletion, matches a route of any scope."""
-_ONLINK = 4
 _PLACEHOLDER = IPv4Address(0)
 """
 A dummy address, which stands in for a missing gateway, and for the irrelevant node of a route to delete.
@@ -94,43 +88,17 @@ def marked_tables(netlink: Netlink, protocol: int) -> list[int]:
     )
 
 
-def set_route(prefix: Prefix, hop: Hop, mark: RouteMark) -> Request:
+def set_route(prefix: Prefix, hop: Hop, mark: RouteMark) -> bytes:
     """Returns the request that installs a route, replacing any route with the same prefix and metric."""
-    extra: list[tuple[str, Any]] = []
-    if hop.gateway is not None:
-        via = {"family": FAMILIES[hop.gateway.version], "addr": str(hop.gateway)}
-        same_family = hop.gateway.version == prefix.version
-        extra.append(("RTA_GATEWAY", str(hop.gateway)) if same_family else ("RTA_VIA", via))
-    if hop.device:
-        extra.append(("RTA_OIF", hop.device))
-    if hop.source is not None:
-        extra.append(("RTA_PREFSRC", str(hop.source)))
-    # The gateway must be declared on-link, because the tunnel has no subnet that contains other nodes.
-    onlink = hop.device and hop.gateway is not None and not hop.gateway.is_link_local
-    fields = {
-        "type": RTN_UNREACHABLE if hop.gateway is None else RTN_UNICAST,
-        "flags": _ONLINK if onlink else 0,
-    }
-    return _request(RTM_NEWROUTE, prefix, mark, fields, extra)
+    kind, hops = RTN_UNREACHABLE if hop.gateway is None else RTN_UNICAST, ((hop.device, hop.gateway),)
+    route = Route(prefix, mark.table, mark.protocol, kind, mark.metric, mtu=0, source=hop.source, hops=hops)
+    return encode_route(route, is_present=True)
 
 
-def delete_route(prefix: Prefix, mark: RouteMark) -> Request:
-    """Returns the request that deletes the route to `prefix` that has this mark."""
-    return _request(RTM_DELROUTE, prefix, mark, {"scope": _NOWHERE}, [])
-
-
-def _request(
-    kind: int, prefix: Prefix, mark: RouteMark, fields: Mapping[str, int], extra: Iterable[tuple[str, Any]]
-) -> Request:
-    common = {"family": FAMILIES[prefix.version], "dst_len": prefix.prefixlen, "proto": mark.protocol}
-    attached = [
-        ("RTA_DST", str(prefix.network_address)),
-        ("RTA_PRIORITY", mark.metric),
-        ("RTA_TABLE", mark.table),
-        *extra,
-    ]
-    flags = NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWROUTE else 0
-    return Request(kind, {**common, **fields}, attached, flags)
+def delete_route(prefix: Prefix, mark: RouteMark) -> bytes:
+    """Returns the request that deletes the route to `prefix` that has this mark, whatever its kind."""
+    route = Route(prefix, mark.table, mark.protocol, kind=0, metric=mark.metric, mtu=0, source=None, hops=())
+    return encode_route(route, is_present=False)
 
 
 _GONE = frozenset({errno.ESRCH, errno.ENOENT})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from ipaddress import ip_address, ip_network
 from typing import Any
@@ -122,3 +123,15 @@ def test_one_open_port_is_enough_for_a_daemon(ports: list[int], count: int) -> N
 
     found = said(**changes, drops=dict.fromkeys(closed, Drop("iptables", "INPUT")))
     assert count == found.count("firewall-drops-gossip")
+
+
+def test_a_finding_costs_no_more_in_a_large_cluster(steps: Callable[[Callable[[], object]], int]) -> None:
+    """The diagnosis, which repeats often while a finding stands, does no work for each node."""
+
+    def cost(count: int) -> int:
+        nodes = frozenset(ip_address("198.18.0.1") + number for number in range(count))
+        facts = replace(HEALTHY, nodes=nodes, announced={ip_address("192.0.2.200"): UPLINK.device})
+        drop = Drop("iptables", "FORWARD")
+        return steps(lambda: diagnose(replace(facts, drops=dict.fromkeys(packets(facts), drop))))
+
+    assert cost(5) >= cost(5000)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 from typing import Final, NamedTuple
 
 from weaveipam.config.cluster_facts import NO_STRICT_ARP, how_to_configure_proxy
@@ -25,7 +25,7 @@ from weaveipam.routing.check.allow_rules import (
     for_service_port,
     for_services,
 )
-from weaveipam.routing.check.verdicts import Packet
+from weaveipam.routing.check.verdicts import Insiders, Packet
 from weaveipam.routing.kernel.routes import MAIN_TABLE, RouteLookup
 from weaveipam.routing.model import POD_DEVICES, Address, Device, Port, Prefix
 from weaveipam.routing.pods.tunnel import DEVICE, OVERHEAD_BYTES
@@ -229,7 +229,7 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
     largest = sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]
     if facts.ipvs_ports:
         return
-    insiders = _insiders(facts) if facts.announced else None
+    insiders = _insiders(facts)
     for address, device in facts.announced.items():
         packet = Packet("forward", address, address, "tcp", 0, device, _POD, is_dnat=True, insiders=insiders)
         to_pods = [packet._replace(destination=it[-1]) for it in largest if it.version == address.version]
@@ -240,7 +240,7 @@ def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
 
 def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
     """Yields groups like `_client_packets`, but for IPVS, which takes packets after the input hook."""
-    insiders = _insiders(facts) if facts.ipvs_ports else None
+    insiders = _insiders(facts)
     for address, port, device in facts.ipvs_ports:
         for protocol in _PROTOCOLS:
             if protocol == port.protocol:
@@ -251,9 +251,8 @@ def _ipvs_packets(facts: Facts) -> Iterator[list[Packet]]:
                 ]
 
 
-def _insiders(facts: Facts) -> frozenset[Prefix]:
-    nodes = (ip_network(node.packed) for node in facts.nodes)
-    return frozenset(facts.prefixes).union(nodes, *facts.other_pods.values())
+def _insiders(facts: Facts) -> Insiders:
+    return Insiders(frozenset(facts.prefixes).union(*facts.other_pods.values()), frozenset(facts.nodes))
 
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:

@@ -83,7 +83,7 @@ def read_facts(
         rp_filter_drops=_count_filtered(),
         connections=read_sysctl("nf_conntrack_count", "netfilter") or 0,
         connections_max=read_sysctl("nf_conntrack_max", "netfilter") or 0,
-        nodes=set(filter(None, view.nodes.values())),
+        nodes=frozenset(filter(None, view.nodes.values())),
         peers=peers,
     )
     return _add_forwarding(facts, devices, choices)

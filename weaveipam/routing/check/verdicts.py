@@ -31,6 +31,13 @@ _NAMED_MAX = 64
 """The most source addresses of a firewall that are traced. One with more is assumed to admit some."""
 
 
+class Insiders(NamedTuple):
+    """The addresses of the cluster itself."""
+
+    pods: frozenset[Prefix]
+    nodes: frozenset[Address]
+
+
 class Packet(NamedTuple):
     """A hypothetical first packet of a connection."""
 
@@ -45,8 +52,8 @@ class Packet(NamedTuple):
     source_port: int = 49731
     is_dnat: bool = False
     """Whether kube-proxy has rewritten the destination. The packet's `port` and mark are then unknown."""
-    insiders: frozenset[Prefix] | None = None
-    """If set, the packet stands for those of all clients outside these networks of pods and nodes."""
+    insiders: Insiders | None = None
+    """If set, the packet stands for those of all other clients."""
     is_to_any_pod: bool = False
     """Whether `destination` and `outgoing` are unknown, because another program provides the pod network."""
 
@@ -81,7 +88,8 @@ class Tracer:
         # A firewall that drops one outside client's packet may admit that of another client.
         named = [*islice(self._named_sources(packet.source.version), _NAMED_MAX)]
         clients = {it for it in named if not (it.is_loopback or it.is_link_local)}
-        outsiders = (it for it in clients if not any(it in prefix for prefix in packet.insiders))
+        pods, nodes = packet.insiders
+        outsiders = (it for it in clients - nodes if not any(it in prefix for prefix in pods))
         return chain if len(named) < _NAMED_MAX and all(map(trace, outsiders)) else None
 
     def _named_sources(self, version: int) -> Iterator[Address]:

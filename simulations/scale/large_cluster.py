@@ -272,10 +272,14 @@ class LargeCluster:
             raise DaemonError(f"timed out waiting on {name} until {what}:\n{daemon.log_tail()}") from error
 
     def routes_all(self) -> bool:
-        """Returns whether the worker's kernel routes a sample of pod addresses to their owners."""
+        """
+        Returns whether the worker's kernel routes a sample of pod addresses to their owners.
+
+        The routes must have a source address, because a new node replaces them all when its tunnel gets one.
+        """
         for address, owner in self.mocks.samples.items():
-            (route,) = self._show(WORKER, f"route get {IPv4Address(address)}")
-            if route.get("gateway") != self.hosts[owner]:
+            (route,) = self._show(WORKER, f"route get {IPv4Address(address)} fibmatch")
+            if route.get("gateway") != self.hosts[owner] or "prefsrc" not in route:
                 return False
         return True
 

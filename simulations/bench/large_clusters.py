@@ -105,7 +105,8 @@ def _tables(bench: Bench, columns: Mapping[str, Readings], has_target: Sequence[
     for key in next(iter(columns.values())):
         title, text, unit = key
         values = [float(f"{readings[key]:.2g}") for readings in columns.values()]  # one run supports no more
-        rows[title].append(Row(text=text, unit=unit, values=values, bar=bars(limits.get(text))))
+        bar = bars(limits.get(text))
+        rows[title].append(Row(text=text, unit=unit, values=values, bar=bar, is_difference=title == COSTS))
     for change in (ENDPOINT, OWN_ENDPOINT, TRANSFER):
         keys = [(COSTS, f"{name}: {change}", "s") for name in (DAEMON, ROUTES)]
         costs = [sum(readings[key] for key in keys) for readings in columns.values()]

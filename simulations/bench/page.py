@@ -124,9 +124,14 @@ def render_table(table: Table) -> str:
     lines = [
         [table.across, *(_heading(table.columns[index]) for index in filled)],
         ["---", *["---:"] * len(filled)],
-        *([row.text, *(reading(row.values[index], row.unit) for index in filled)] for row in rows),
+        *([row.text, *(_cell(row, index) for index in filled)] for row in rows),
     ]
     return f"## {table.title}\n\n{table.text}\n\n" + "".join(f"| {' | '.join(line)} |\n" for line in lines)
+
+
+def _cell(row: Row, index: int) -> str:
+    value = row.values[index]
+    return "below noise" if row.is_difference and value == 0 else reading(value, row.unit)
 
 
 def missed_targets(table: Table) -> list[str]:

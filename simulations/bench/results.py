@@ -36,6 +36,8 @@ class Row:
     """The target, either one for all columns or one per column. None means that there is no target."""
     more_is_better: bool = False
     """Whether the target is a minimum rather than a maximum."""
+    is_difference: bool = False
+    """Whether a baseline was subtracted, so that 0 only means that the value was too small to measure."""
 
     def bars(self) -> list[float | None]:
         """Returns the target of each column."""

@@ -31,6 +31,15 @@ def test_empty_rows_and_columns_are_left_out() -> None:
     ]
 
 
+def test_a_difference_of_zero_is_below_noise() -> None:
+    """A cost that vanishes when the idle time is subtracted is not shown as free."""
+    row = Row(text="cost", unit="s", values=[0.0, 3], is_difference=True)
+
+    assert "| cost | below noise | 3 s |" in render_table(
+        Table(title="T", text="", columns=[1, 2], rows=[row])
+    )
+
+
 def test_a_page_has_the_chosen_results_that_were_measured(taken: BenchmarkRun) -> None:
     """A page shows the selected results that were measured, and omits other sentences, rows and tables."""
     page = Page(

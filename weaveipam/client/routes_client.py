@@ -34,6 +34,10 @@ class RoutesClient(Client):
         """Returns the daemon's effective configuration."""
         return cast("responses.Configuration", self._transport.ask("GET", target_of("config")))
 
+    def members(self) -> list[responses.Member]:
+        """Returns the members of the cluster."""
+        return cast("list[responses.Member]", self._transport.ask("GET", target_of("members")))
+
     def route_changes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingChanges:
         """
         Returns how the routing view has changed since the response whose `last` was `after`.

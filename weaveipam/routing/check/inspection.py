@@ -16,9 +16,12 @@ import math
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from ipaddress import ip_address
 from typing import Any, NamedTuple
 
+from weaveipam.client.errors import DaemonError
 from weaveipam.client.routes_client import RoutesClient
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Report
@@ -89,7 +92,8 @@ class HostInspector:
         self._nftables = Nftables()
         self._forwarding = ForwardWatch()
         sources = Sources()
-        self._prober = Prober(RoutesClient(config.socket), sources)
+        self._client = RoutesClient(config.socket)
+        self._prober = Prober(self._client, sources)
         self._monitor = PathMonitor(sources)
         self._paths_lock = threading.Lock()
         self._host_lock = threading.Lock()
@@ -176,7 +180,8 @@ class HostInspector:
     def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
         announcer = self._announcer
         choices, held, links = announcer.choices(), announcer.held(), announcer.links()
-        facts = read_facts(self._config, routed.view, routed.prefixes, routed.mtu, choices, held)
+        view = self._with_peers(routed.view)
+        facts = read_facts(self._config, view, routed.prefixes, routed.mtu, choices, held)
         if force_reload or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
@@ -196,6 +201,18 @@ class HostInspector:
         self._has_tunnel = any(path.is_tunnelled for path in facts.paths)
         self._next_inspection_at = time.monotonic() + (REINSPECT_S if reports else INSPECT_S)
         self._report("host", reports)
+
+    def _with_peers(self, view: View) -> View:
+        """Adds the other members if none of them owns an address, as is common without a pod network."""
+        if len(view.nodes) > 1:
+            return view
+        nodes = dict(view.nodes)
+        with suppress(DaemonError):
+            for member in self._client.members():
+                with suppress(ValueError):  # the endpoint is unknown, or has a hostname
+                    if not member["removed"] and member["state"] != "left":
+                        nodes[member["name"]] = ip_address(member["endpoint"].rpartition(":")[0].strip("[]"))
+        return replace(view, nodes=nodes)
 
     def _report(self, group: str, reports: Sequence[Report]) -> None:
         with self._log_lock:

@@ -78,7 +78,8 @@ class Backend(NamedTuple):
         app[CHANGE_WAITER] = self.driver.wait_for_change
         app[CHANGES] = self.driver.changes
         app[POOL_CHANGES] = self.driver.pool_changes
-        app[ANNOUNCEMENTS] = self.kubernetes.announcements
+        if self.kubernetes.election is not None:
+            app[ANNOUNCEMENTS] = self.kubernetes.election.poll
         app[PREVIEW] = self.kubernetes.preview
         app[FINDINGS] = self.findings
         app[EVENTS] = reporter.recent

@@ -130,11 +130,11 @@ async def _preview(request: web.Request, _query: Fields) -> web.Response:
 async def _reply(
     request: web.Request, report: NodeProfile | None, after: str | None, wait_s: float, since: str | None
 ) -> web.Response:
-    body = await request.app.get(ANNOUNCEMENTS, without_kubernetes)(report, after, wait_s, since)
+    body = await request.app.get(ANNOUNCEMENTS, _without_kubernetes)(report, after, wait_s, since)
     return web.Response(body=body, content_type="application/json")
 
 
-async def without_kubernetes(
+async def _without_kubernetes(
     _profile: NodeProfile | None, after: str | None, wait_s: float, since: str | None
 ) -> bytes:
     """Reports no Services. This is the `PollAnnouncements` of a daemon that runs outside Kubernetes."""

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import NamedTuple
 
-from weaveipam.client.responses import CalicoDetection
+from weaveipam.client.responses import AnnouncementPreview, CalicoDetection
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.requests import Ask, Response
@@ -16,7 +16,6 @@ from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.daemon.check.cluster import (
     ClusterChecks,
 )
-from weaveipam.daemon.http.announcements import PollAnnouncements, Preview, without_kubernetes
 from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.ledger_writer import LedgerWriter
@@ -47,7 +46,7 @@ class KubernetesParts(NamedTuple):
     allocate: Callable[[Allocate], Awaitable[Response]]
     """Serves a client's allocation request, with the help of the Service ledger if necessary."""
     pods: PodCache | None = None
-    announcements: PollAnnouncements = without_kubernetes
+    election: ElectionLoop | None = None
     findings: Callable[[], Iterable[Problem]] = tuple
     """Returns the problems with this daemon's Node, for `weaveipam check`."""
     tasks: Callable[[], dict[str, Work]] = dict
@@ -57,7 +56,7 @@ class KubernetesParts(NamedTuple):
     """Returns the number of Service addresses that no node announces, or None if it is unknown."""
     note_revision: Callable[[], None] | None = None
     """The callback for `Driver.on_revision`."""
-    preview: Preview | None = None
+    preview: Callable[..., Awaitable[list[AnnouncementPreview]]] | None = None
     hand_over: Callable[[], Awaitable[None]] | None = None
     """Delays a requested exit while Service addresses move away."""
 
@@ -127,7 +126,7 @@ async def start_kubernetes(
     return KubernetesParts(
         ledger.allocate,
         pods,
-        services.poll,
+        services,
         findings,
         tasks,
         checker,

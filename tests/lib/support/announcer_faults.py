@@ -56,6 +56,30 @@ class Faults:
     def unplugged_link(self) -> Iterator[float]:
         return self._unplug(self._long_s)
 
+    def restarted_link(self) -> Iterator[float]:
+        self._host.change_device(is_up=False, has_carrier=False)
+        yield from self.reapplied_address()
+        self._host.change_device(is_up=True, has_carrier=True)
+
+    def reapplied_address(self) -> Iterator[float]:
+        self._host.set_address(exists=False)
+        yield self._short_s
+        self._host.set_address(exists=True)
+
+    def policy_routing(self) -> Iterator[float]:
+        self._host.uses_policy_table = True
+        self._host.change_device()
+        yield VERDICT_S
+        self._host.uses_policy_table = False
+        self._host.change_device()
+
+    def binding_proxy(self) -> Iterator[float]:
+        for host in self._segment.hosts.values():
+            host.bound = self._segment.addresses.values()
+        yield VERDICT_S
+        for host in self._segment.hosts.values():
+            host.bound = ()
+
     def dead_link(self) -> Iterator[float]:
         return self._join(self._segment.dead_links, self._long_s)
 
@@ -165,6 +189,7 @@ _HARMLESS = (
     *(Faults.gap, Faults.flapping_link, Faults.stall, Faults.slowness, Faults.scaling, Faults.new_mode),
     *(Faults.pod_restart, Faults.daemon_restart, Faults.routes_restart),
     *(Faults.foreign_change, Faults.new_mac_address, Faults.dead_proxy, Faults.lost_api_server),
+    *(Faults.restarted_link, Faults.reapplied_address, Faults.policy_routing, Faults.binding_proxy),
 )
 """The faults that must move no address."""
 BREAKING = (Faults.outdated_proxy, Faults.lost_rules, Faults.lost_default_route, Faults.port_security)
@@ -250,7 +275,6 @@ def _check_verdict(segment: Segment, rng: Random, history: list[str]) -> None:
         next(fault)
     segment.run(VERDICT_S)
     assert not has_fit_node or {*names} == dict(segment.findings()).keys(), "the wrong nodes are reported"
-    assert not has_fit_node or {0} == segment.outages(), "a completed failover counts as an outage"
     if has_fit_node and names:
         segment.add_service(service := f"new-{len(history)}", "".join(names))
         broken.append(segment.addresses[service])
@@ -259,6 +283,7 @@ def _check_verdict(segment: Segment, rng: Random, history: list[str]) -> None:
         "an unfit node took it"
     )
     assert sorted(broken) == _taken(segment), "the wrong addresses have moved"
+    assert not has_fit_node or {0} == segment.outages(), "a completed failover counts as an outage"
     for fault in faults:
         next(fault, None)
     segment.run(CALM_S)

@@ -274,11 +274,12 @@ class Segment:
         """Returns the result of a probe. Like Linux, a peer ignores ARP from an address on its interface."""
         peers = [self.hosts[self._names[address]] for address in probe.peers]
         peers = [it for it in peers if self.reaches(name, it.name) and it.name not in self.unprobed]
+        peers = [it for it in peers if it.has_address]
         dropped = [
             address
             for address in probe.addresses
             if not self._passes(name, address)
-            or all(is_on_interface(it.places.get(address, NOWHERE)) for it in peers)
+            or all(address in it.bound or is_on_interface(it.places.get(address, NOWHERE)) for it in peers)
         ]
         if not peers:
             return None
@@ -302,7 +303,8 @@ class Segment:
     def _probe_node(self, host: VirtualHost, probe: Probe) -> None:
         name, other = host.name, self._names[probe.address]
         self.packets[name] += 1
-        if other in self.unprobed or not self.reaches(name, other):
+        assert host.has_address, f"{name} probes from an address that it has lost"
+        if other in self.unprobed or not (self.reaches(name, other) and self._have_address(other)):
             return
         if probe.channel.kind == "pings":
             if self.drops_pings or not (self._delivers(name, other) and self._delivers(other, name)):
@@ -320,10 +322,14 @@ class Segment:
     def _have_carrier(self, *names: str) -> bool:
         return all(self.hosts[name].device.has_carrier for name in names if name)
 
+    def _have_address(self, *names: str) -> bool:
+        return all(self.hosts[name].has_address for name in names if name)
+
     def _delivers(self, name: str, other: str) -> bool:
         """Whether an IP packet arrives, unless there is a partition."""
         is_misled = self.cluster.now < self._misled.get((name, other), 0)
-        return other not in self.deaf and not is_misled and self._have_carrier(name, other)
+        are_up = self._have_carrier(name, other) and self._have_address(name, other)
+        return other not in self.deaf and not is_misled and are_up
 
     def _has_news(self) -> bool:
         return any(self.cluster.running(name).revision != it.revision for name, it in self._running.items())

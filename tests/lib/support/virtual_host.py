@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from ipaddress import ip_address, ip_interface
 from typing import Any, Protocol
 
@@ -51,8 +51,13 @@ class VirtualHost:
         self.interface = ip_interface(f"10.0.0.{number}/16")
         self.address = self.interface.ip
         self.device = DeviceState(DEVICE, INDEX, hardware=name)
-        self._routes = messages.LinkRoutes([(INDEX, GATEWAY if has_gateway else None)], (), [4])
+        self._routes = messages.LinkRoutes([(INDEX, GATEWAY if has_gateway else None)])
         self._has_default_route = True
+        self.has_address = True
+        self.uses_policy_table = False
+        """Whether the default route is outside the main table."""
+        self.bound: Collection[Address] = ()
+        """The addresses that a Service proxy has added to a device of its own."""
         self.bridged: list[tuple[str, int, Address]] = []
         self.rejects = False
         """Whether the kernel rejects new addresses."""
@@ -97,6 +102,13 @@ class VirtualHost:
         """Adds or deletes the default route, which the kernel reports."""
         self._has_default_route = exists
         self.change_device()
+
+    def set_address(self, *, exists: bool) -> None:
+        """Adds the host's own address, or deletes it with its secondary addresses and its routes."""
+        self.has_address = exists
+        self.places = {key: it for key, it in self.places.items() if exists or not _is_secondary(it)}
+        if self.announcer:
+            self.announcer.note_change(affects_probes=not exists)
 
     def flush(self) -> None:
         """Deletes the Service addresses, as another program can. The kernel reports no change of nftables."""
@@ -161,15 +173,18 @@ class VirtualHost:
                 announcer.note_filtered(action, found, now)
 
     def _read(self, request: messages.ReadHost, now: float) -> HostFacts:
-        routes = self._routes if self._has_default_route else messages.LinkRoutes([])
+        has_route = self._has_default_route and self.has_address
+        routes = self._routes if has_route and not self.uses_policy_table else messages.LinkRoutes([])
         return HostFacts(
             [self.device],
-            {DeviceAddress(self.interface, INDEX): True},
+            {DeviceAddress(self.interface, INDEX): True} if self.has_address else {},
             routes if request.reads_routes else None,
             dict(self.places),
             max(0, self._expires_at - now),
             support=self.support,
             bridged=self.bridged,
+            default_versions=[4] if has_route else [],
+            foreign=self.bound,
         )
 
     def _hold(self, request: messages.Hold, now: float) -> messages.Held:
@@ -190,3 +205,7 @@ class VirtualHost:
                 self._network.changes.append((now, self.name, "takes" if places else "drops", address))
             if places:
                 self.places[address] = places
+
+
+def _is_secondary(places: Places) -> bool:
+    return any(place.mode == "local" and place.length < GATEWAY.max_prefixlen for place in places)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 
-from support.announcer_faults import run_seed
+from support.announcer_faults import Faults, Kind, run_seed
 from support.failover import Segment
 from support.mutation import Mutation
 from weaveipam.core.protocol.fitness import Fault
@@ -12,7 +14,7 @@ from weaveipam.core.protocol.node_profile import HANDOVER_S
 from weaveipam.daemon.kubernetes.services.ranking import Verdicts
 from weaveipam.routing.services.gratuitous_arp import GratuitousArp
 from weaveipam.routing.services.holdings import LIFETIME_S, Holdings
-from weaveipam.routing.services.messages import Hold, Probe, ReadHost, SendReport, SetRules
+from weaveipam.routing.services.messages import Hold, Mode, Probe, ReadHost, SendReport, SetRules
 from weaveipam.routing.services.node_probe import NodeProbes
 from weaveipam.routing.services.planner import Planner
 
@@ -42,13 +44,13 @@ DEFECTS = {
     ),
     "address before its port filter": (
         Mutation(Planner.plan, "address in blocked", "False"),
-        31,
+        35,
         "exposes the ports",
     ),
     "working address given up": (
         Mutation(Fault.breaks, "address in self.addresses", "True"),
-        4,
-        "the wrong addresses have moved",
+        41,
+        "has moved without a cause",
     ),
     "unfit node takes new addresses": (
         Mutation(Verdicts.__init__, "steady.difference(faults)", "steady"),
@@ -118,6 +120,21 @@ def test_constant_foreign_changes_move_nothing() -> None:
         segment.hosts["a"].change_device()
         segment.run(0.1)
     segment.run(1)
+
+    assert [] == segment.changes
+    segment.assert_calm()
+
+
+@pytest.mark.parametrize("mode", ["layer2", "local"])
+@pytest.mark.parametrize("kind", [Faults.reapplied_address, Faults.restarted_link])
+def test_a_brief_reconfiguration_moves_nothing(kind: Kind, mode: Mode) -> None:
+    """The node stays the incumbent, although a new election would prefer the node with the endpoint."""
+    segment = Segment("abc", mode=mode)
+    segment.endpoints["a"] = "b"
+
+    for seconds in kind(Faults(segment, "a", Random(0))):
+        segment.run(seconds)
+    segment.run(20)
 
     assert [] == segment.changes
     segment.assert_calm()

@@ -19,7 +19,7 @@ from support.patience import PATIENCE_S
 from weaveipam.core.protocol.fitness import BRIDGE_DROPS, DEFAULT_ROUTE
 from weaveipam.routing.check.cilium import cilium_findings
 from weaveipam.routing.check.unanswered import unanswered_findings
-from weaveipam.routing.services.messages import Place, ReadHost
+from weaveipam.routing.services.messages import Place, ProbeFilter, ReadHost
 from weaveipam.routing.services.node_probe import Target
 
 pytestmark = [
@@ -53,7 +53,7 @@ def node(segments: Segments) -> Iterator[Node]:
 
 
 def test_the_default_route(node: Node) -> None:
-    """The kernel reports its loss, other tables do not count, and routes to pods cause no read."""
+    """The kernel reports its loss, unused tables do not count, and routes to pods cause no read."""
 
     def has_route_after(script: str) -> bool:
         run(node.namespace, script)
@@ -66,6 +66,45 @@ def test_the_default_route(node: Node) -> None:
     node.actions.clear()
     assert has_route_after("ip route add 10.9.0.0/24 via 172.30.0.2; ip route add 10.8.0.1 dev eth0")
     assert not any(isinstance(action, ReadHost) for action in node.actions)
+
+
+@pytest.mark.parametrize(
+    ("version", "gateway", "source"),
+    [(4, "172.30.0.2", "all"), (4, "172.30.0.2", "172.30.0.0/24"), (6, "fd30::2", "fd30::/64")],
+)
+def test_a_default_route_in_a_policy_table(node: Node, version: int, gateway: str, source: str) -> None:
+    """A default route counts while a rule selects its table."""
+
+    def has_route_after(words: str) -> bool:
+        run(node.namespace, f"ip -{version} {words}")
+        return node.read_profile().local.observed[DEFAULT_ROUTE[version]]
+
+    assert not has_route_after("route flush default")
+    assert not has_route_after(f"route add default via {gateway} table 1000")
+    assert has_route_after(f"rule add from {source} table 1000")
+    assert not has_route_after("route flush table 1000")
+
+
+@pytest.mark.parametrize("device", ["kube-dummy-if", "any-name"])
+def test_an_address_that_a_proxy_has_added_is_not_probed(node: Node, device: str) -> None:
+    """The other nodes have such an address too, so their silence would prove no filter."""
+    run(node.namespace, f"ip link add {device} up type bridge; ip address add {V4} dev {device} scope link")
+    choices = [local(text)._replace(mode="layer2") for text in (V4, "172.30.0.201")]
+    node.watched = [NEIGHBOUR]
+    node.reconcile(*choices)
+    node.reconcile(*choices, now=10)
+
+    probes = [it for it in node.actions if isinstance(it, ProbeFilter)]
+    assert {choices[1].address} == {address for it in probes for address in it.addresses}
+
+
+def test_kube_routers_addresses_are_not_the_nodes(node: Node) -> None:
+    """An IPv6 address always has global scope, and no node would announce another node's own address."""
+    before = node.read_profile().links
+    run(node.namespace, f"ip link add kube-dummy-if up type bridge; ip address add {V6} dev kube-dummy-if")
+
+    assert before == node.read_profile().links
+    assert ip_address(V6) not in node.announcer.host.own
 
 
 @pytest.mark.skipif(not Path("/proc/sys/net/bridge").exists(), reason="needs the module br_netfilter")

@@ -14,6 +14,7 @@ import pytest
 from simulations.testbeds.hosts.namespaces import ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
+from simulations.testbeds.waiting import wait_until
 from support.holding import V4, V6, Node, ip, local, remote
 from weaveipam.config.routes import load_routes
 from weaveipam.errors import ConfigError
@@ -26,7 +27,7 @@ from weaveipam.routing.services.conflict_watch import FORGET_S, LASTING_S
 from weaveipam.routing.services.driver.interface_holder import remove_all
 from weaveipam.routing.services.driver.sockets import announce_addresses
 from weaveipam.routing.services.holdings import LIFETIME_S
-from weaveipam.routing.services.interfaces import CARRIER_S, RECOVERY_S
+from weaveipam.routing.services.interfaces import RECOVERY_S, TOLERANCE_S
 from weaveipam.routing.services.messages import Hold, Probe, ReadHost
 from weaveipam.routing.services.planner import FULL_PASS_S, SETTLING_S
 
@@ -314,7 +315,8 @@ def test_the_states_of_a_link(node: Node) -> None:
     """A link that is down keeps its networks, and comes last for a while afterwards."""
     (before,) = node.read_profile().links
     ip(node.namespace, "link set eth0 down")
-    assert (before._replace(state="down"),) == node.read_profile().links
+    assert (before,) == node.read_profile().links
+    assert (before._replace(state="down"),) == node.read_profile(TOLERANCE_S).links
 
     ip(node.namespace, "link set eth0 up")
 
@@ -326,9 +328,40 @@ def test_a_short_loss_of_the_carrier_changes_nothing(segments: Segments, node: N
     """A short loss of carrier does not change the links, or the addresses would move away and back."""
     before = node.read_profile()
     segments.cut("one")
-    assert before.links == node.read_profile(1).links == node.read_profile(CARRIER_S).links
+    assert before.links == node.read_profile(1).links == node.read_profile(TOLERANCE_S).links
 
-    assert "down" == node.read_profile(1 + CARRIER_S).links[0].state
+    assert "down" == node.read_profile(1 + TOLERANCE_S).links[0].state
+
+
+@pytest.mark.parametrize("is_set_down", [False, True])
+def test_a_short_loss_of_the_own_addresses_changes_nothing(node: Node, *, is_set_down: bool) -> None:
+    """The profile stays, and the Service addresses return only after the host's own."""
+    choices = local(V4), local(V6), local("172.30.0.201")._replace(mode="layer2")
+    node.reconcile(*choices)
+    before = node.read_profile()
+    ip(node.namespace, f"link set eth0 {'down' if is_set_down else 'up'}")
+    ip(node.namespace, "address flush dev eth0 scope global")
+
+    node.reconcile(*choices, now=1)
+    during = node.read_profile(TOLERANCE_S)
+    assert (before.links, before.local.held, {}) == (during.links, during.local.held, node.held())
+
+    for words in ("link set up", "address add 172.30.0.1/24", "address add fd30::1/64"):
+        ip(node.namespace, f"{words} dev eth0")
+    wait_until(lambda: not node.read_profile(TOLERANCE_S).local.isolated)
+    assert (2, "172.30.0.1") == (len(node.held()), node.source("172.30.0.9"))
+    assert not node.reports.standing()
+
+
+def test_a_lasting_loss_of_the_own_address_is_reported(node: Node) -> None:
+    """After the tolerance, the profile has neither the subnet nor its Service address."""
+    node.reconcile(local(V4))
+    ip(node.namespace, "-4 address flush dev eth0")
+    node.read_profile()
+
+    profile = node.read_profile(TOLERANCE_S)
+
+    assert ([6], frozenset()) == ([it.version for it in profile.links[0].networks], profile.local.held)
 
 
 def test_pods_do_not_change_the_report(node: Node) -> None:

@@ -224,7 +224,7 @@ class Announcer:
             probe_results=self._nodes.results,
             local=self._nodes.local._replace(
                 held=frozenset(self.holdings.texts),
-                isolated=self._nodes.local.isolated + self.host.unplugged,
+                isolated=self._nodes.local.isolated + self.host.interrupted,
                 evidence=self._evidence.faults,
                 observed=self._evidence.observed,
             ),

@@ -35,7 +35,9 @@ class HostEvidence:
 
     @property
     def observed(self) -> dict[str, bool]:
-        routes = {name: version in self._host.default_versions for version, name in DEFAULT_ROUTE.items()}
+        routes = {
+            name: version in self._host.facts.default_versions for version, name in DEFAULT_ROUTE.items()
+        }
         return (
             routes
             | {IPVS: self._host.has_ipvs}
@@ -54,7 +56,8 @@ class HostEvidence:
         """Returns the addresses that only this host holds, in the subnet of its `own` address."""
         link, planner = self._host.link(device), self._planner
         subnets = [it.network for it in link.addresses if it.ip == own] if link else []
-        contested = planner.claims.addresses.union(planner.watch.suspects)
+        # A Service proxy that adds an address here adds it to all nodes, which then ignore ARP from it.
+        contested = planner.claims.addresses.union(planner.watch.suspects, self._host.facts.foreign)
         return [
             address
             for subnet in subnets

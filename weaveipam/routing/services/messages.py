@@ -39,8 +39,6 @@ class LinkRoutes(NamedTuple):
     """The device index and the gateway of each next hop of the default routes, best first."""
     on_link: Sequence[tuple[int, Prefix]] = ()
     """The device index and the subnet of each configured route without a gateway, in any table."""
-    default_versions: Collection[int] = ()
-    """The IP versions that have a default route in the main table."""
 
 
 class KernelSupport(NamedTuple):
@@ -67,6 +65,10 @@ class HostFacts(NamedTuple):
     support: KernelSupport = KernelSupport()
     bridged: Collection[tuple[str, int, Address]] = ()
     """The bridge, IP version and gateway of the routes on which `br_netfilter` drops translated packets."""
+    default_versions: Collection[int] = ()
+    """The IP versions that have a default route, in the main table or in one that a policy rule selects."""
+    foreign: Collection[Address] = ()
+    """The addresses that other programs have added, in any scope, except those on kube-proxy's device."""
 
 
 class ReadHost(NamedTuple):

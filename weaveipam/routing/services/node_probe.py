@@ -63,7 +63,9 @@ class NodeProbes:
             for it in self._host.links.values()
             if self._host.facts.can_probe and self._host.can_send(it.name)
         )
-        sources = {(link.name, own.ip) for link in links for own in link.addresses}
+        sources = {
+            (link.name, own.ip) for link in links for own in link.addresses if own.ip in self._host.own
+        }
         channels: dict[Channel, dict[Address, Target]] = {}
         for target in (it for it in targets if (it.device, it.source) in sources):
             channel = Channel("nodes", target.device, target.address.version)

@@ -111,7 +111,7 @@ class Planner:
             places = self._lasting(address, present | wanted).union(
                 it for it in present if it.mode != "layer2"
             )
-            if not places == present == wanted:
+            if not (places == present == wanted or self._host.is_interrupted(places)):
                 repairs[address] = places
         return repairs
 
@@ -153,7 +153,8 @@ class Planner:
             current = self._holdings[address]
             if address in targets and (address in steps.hold or choices[address].mode == "remote"):
                 self.staying[address] = choices[address]
-                places = current if address in blocked or address in self._stuck else targets[address]
+                must_wait = address in blocked or self._host.is_interrupted(targets[address])
+                places = current if must_wait or address in self._stuck else targets[address]
             else:
                 self.staying.pop(address, None)
                 places = self._lasting(address, current) if address in steps.leaving else NOWHERE

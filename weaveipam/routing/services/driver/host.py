@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, ip_address
+from itertools import product
 from typing import Protocol
 
 from pyroute2.netlink.rtnl import (
@@ -35,6 +36,7 @@ from weaveipam.routing.kernel.routes import (
     decode_route,
     default_hops,
     dump_routes,
+    look_up,
     route_header,
 )
 from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
@@ -42,7 +44,7 @@ from weaveipam.routing.model import IPVS_DEVICE, Address, DeviceState
 from weaveipam.routing.services.announcer import Announcer
 from weaveipam.routing.services.driver.interface_holder import InterfaceHolder
 from weaveipam.routing.services.driver.responder import Responder
-from weaveipam.routing.services.interfaces import POD_INTERFACE_PREFIXES
+from weaveipam.routing.services.interfaces import KUBE_ROUTER_DEVICE, POD_INTERFACE_PREFIXES
 from weaveipam.routing.services.messages import (
     NOWHERE,
     Held,
@@ -56,6 +58,8 @@ from weaveipam.routing.services.messages import (
 )
 
 _BRIDGE_SYSCTLS = {4: "bridge-nf-call-iptables", 6: "bridge-nf-call-ip6tables"}
+_FAR_AWAY = tuple(map(ip_address, ("192.0.2.1", "203.0.113.1", "2001:db8::1", "3fff::1")))
+"""Destinations for route lookups. There are two for each IP version, because a lab may use one."""
 
 
 class Holder(Protocol):
@@ -86,6 +90,8 @@ class ServiceHost:
             self.responder: {"layer2"},
             self._interfaces: {"local", "remote"},
         }
+        self._main_versions: set[int] = set()
+        """The IP versions that have a default route in the main table."""
         self._can_probe = False
         with suppress(OSError), socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0):
             self._can_probe = True
@@ -122,23 +128,29 @@ class ServiceHost:
         names = {device.number: device.name for device in devices}
         # kube-proxy can have thousands of addresses on its device.
         skipped = {IPVS_DEVICE} - {self._config.service_device}
-        entries = read_addresses(
-            self._netlink, lambda it: is_global(it) and names.get(it.device) not in skipped
-        )
+        found = read_addresses(self._netlink, lambda it: names.get(it.device) not in skipped)
+        entries = [
+            it
+            for it in found
+            if is_global(it.header) and (it.is_service or names.get(it.header.device) != KUBE_ROUTER_DEVICE)
+        ]
         lease_s = max(holder.read(names, entries) for holder in self._holders)
         own = {it.assigned: bool(it.header.flags & IFA_F_PERMANENT) for it in entries if not it.is_service}
         with_ipv4 = {device for interface, device in own if isinstance(interface, IPv4Address)}
         spare = (it.name for it in devices if it.hardware and it.number not in with_ipv4 and not _is_pods(it))
+        routes = self._read_routes() if request.reads_routes else None
         return HostFacts(
             devices,
             own,
-            self._read_routes() if request.reads_routes else None,
+            routes,
             self._places({address for holder in self._holders for address in holder.places}),
             lease_s,
             {name for name in spare if device_sysctl(name, "rp_filter")},
             self._can_probe,
             self.responder.support or KernelSupport(),
             self._read_bridged(it for it in devices if it.name in request.probed),
+            self._find_default_versions(entries),
+            {it.assigned.interface.ip for it in found if not it.is_service},
         )
 
     def hold(self, request: Hold) -> Held:
@@ -171,8 +183,19 @@ class ServiceHost:
         on_link = [
             (device, it.prefix) for it in routes for device, via in it.hops if it.prefix.prefixlen and not via
         ]
-        versions = {it.prefix.version for it in routes if not it.prefix.prefixlen}
-        return LinkRoutes(default_hops(routes), on_link, versions)
+        self._main_versions = {it.prefix.version for it in routes if not it.prefix.prefixlen}
+        return LinkRoutes(default_hops(routes), on_link)
+
+    def _find_default_versions(self, entries: Sequence[AddressEntry]) -> set[int]:
+        """Returns `HostFacts.default_versions`. Every read asks again, because rules are not watched."""
+        versions = set(self._main_versions)
+        own = (it.assigned.interface.ip for it in entries if not it.is_service)
+        for sender, target in product(dict.fromkeys(own), _FAR_AWAY):
+            if sender.version == target.version and target.version not in versions:
+                route = look_up(self._netlink, target, sender).route
+                if route and route.prefixlen <= 1:  # VPN clients split the default route into halves
+                    versions.add(target.version)
+        return versions
 
     def _read_bridged(self, devices: Iterable[DeviceState]) -> set[tuple[str, int, Address]]:
         """Returns `HostFacts.bridged`."""

@@ -87,7 +87,8 @@ class Sockets:
             yield
         except OSError as error:
             advice = ". The process needs the capability NET_RAW" if error.errno == errno.EPERM else ""
-            report = Report.warning("neighbours-not-told", why=f"{error.strerror or error}{advice}")
+            if error.errno != errno.ENETDOWN:  # the profile reports a link that stays down
+                report = Report.warning("neighbours-not-told", why=f"{error.strerror or error}{advice}")
         self._log.update(f"neighbours {subject}", report)
 
 

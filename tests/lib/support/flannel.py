@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import json
-from abc import ABC, abstractmethod
 
 from simulations.testbeds.kubernetes.layout import node_address
 from simulations.testbeds.kubernetes.node import Node
 from support.kubernetes_page import User, shell
+from support.live_migration import OLD, OLD_RANGE, OldNetwork
 from support.product_images import FLANNEL, flannel_binaries, load_image
-
-OLD = "10.244."
-OLD_RANGE = f"{OLD}0.0/16"
 
 _CONFLIST = {
     "cniVersion": "0.3.1",
@@ -77,27 +74,10 @@ spec:
 """
 
 
-class OldNetwork(ABC):
-    """A pod network in which node N has the subnet 10.244.N.0/24."""
-
-    def install(self, user: User) -> None:
-        """Starts the network on all nodes."""
-        for node in user.nodes:
-            spec = json.dumps({"spec": {"podCIDR": f"{OLD}{node.number}.0/24"}})
-            user.run(f"kubectl patch node {node.name} -p '{spec}'")
-            self.boot(node)
-
-    def boot(self, node: Node) -> None:
-        """Gives a node a strict firewall and rp_filter, before its kubelet starts."""
-        shell(node, "sysctl -qw net.ipv4.conf.all.rp_filter=1; iptables -w -P FORWARD DROP")
-
-    @abstractmethod
-    def uninstall(self, user: User) -> None:
-        """Removes the network."""
-
-
 class Flannel(OldNetwork):
     """The real Flannel with its VXLAN backend, as a DaemonSet."""
+
+    conflist = "10-flannel.conflist"
 
     def install(self, user: User) -> None:
         super().install(user)
@@ -112,6 +92,8 @@ class Flannel(OldNetwork):
 
 class ImitatedFlannel(OldNetwork):
     """The devices, routes and rules that Flannel creates on two nodes, for machines without its binaries."""
+
+    conflist = "10-flannel.conflist"
 
     def install(self, user: User) -> None:
         super().install(user)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -21,6 +23,7 @@ from simulations.testbeds.hosts.conflist import (
     call_plugin,
 )
 from simulations.testbeds.hosts.namespaces import Lab, ping
+from support.kubernetes_page import ROOT, sections
 
 HOST_LOCAL = DEBIAN_PLUGINS / "host-local"
 
@@ -75,7 +78,7 @@ def test_running_containers_move_from_host_local(
 @pytest.mark.root
 @pytest.mark.skipif(why_no_namespaces() is not None, reason=f"{why_no_namespaces()}")
 def test_a_pod_of_the_bridge_plugin_moves(program: Path, tmp_path: Path) -> None:
-    """After only its IPAM type is changed, a bridge conflist serves both old and new pods."""
+    """After only its IPAM type is changed, a bridge conflist serves old and new pods, and can roll back."""
     ipam = {"type": "host-local", "dataDir": str(tmp_path / "networks"), "subnet": "10.32.0.0/24"}
     bridge = {"type": "bridge", "bridge": "mig0", "isGateway": True, "ipam": ipam}
     with Lab() as lab:
@@ -106,6 +109,15 @@ def test_a_pod_of_the_bridge_plugin_moves(program: Path, tmp_path: Path) -> None
             after.delete(old)
             assert ["cni/pods/new/eth0"] == keys(cluster, "a")
             after.delete(new)
+            assert [] == keys(cluster, "a")
+
+            _, restore = sections(ROOT / "docs" / "migration" / "host-local.md")["Roll back to host-local"]
+            restore = re.sub("(?<= )/(etc/cni/net.d/|var/lib/cni/)?", "./", restore)
+            subprocess.run(["sh", "-euc", restore], cwd=tmp_path, check=True)
+            restored = ConflistRunner(conflist, paths, daemon.plan.place.namespace)
+            assert (address,) == addresses_of(restored.add(new))  # the old pod's address has not leaked
+            assert (address,) != addresses_of(restored.add(old))
+            assert ping(old.netns, address) is not None
             assert [] == keys(cluster, "a")
 
 

@@ -12,7 +12,7 @@ import pytest
 from weaveipam.routing.check.allow_rules import NODES, Drop
 from weaveipam.routing.check.diagnosis import Facts, PathToAddress, diagnose, packets
 from weaveipam.routing.check.findings import findings_of
-from weaveipam.routing.kernel.routes import RouteLookup
+from weaveipam.routing.kernel.routes import MAIN_TABLE, RTN_UNICAST, Route, RouteLookup
 from weaveipam.routing.model import Device
 
 POOL = ip_network("10.32.0.0/16")
@@ -20,6 +20,7 @@ UPLINK = RouteLookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))
 OURS = RouteLookup(Device("weaveipam0", 3), 1450, route=ip_network("10.32.1.0/24"), protocol=87)
 FAR = PathToAddress("b", POOL, ip_address("10.32.1.128"), OURS, ip_address("198.51.100.2"), UPLINK)
 NEAR = FAR._replace(member="c", to_address=OURS._replace(device=UPLINK.device), node=ip_address("192.0.2.3"))
+FOREIGN = Route(ip_network("10.32.1.0/24"), MAIN_TABLE, 3, RTN_UNICAST, 0, 0, None, ())
 HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[POOL], paths=[FAR, NEAR])
 
 
@@ -46,16 +47,16 @@ def routed(**changes: Any) -> dict[str, Any]:
         {"connections": 900, "connections_max": 0},
         {"mtu": 1500, "paths": [NEAR]},
         {"has_own_address": False, "paths": [NEAR]},
-        routed(protocol=12),
-        routed(protocol=3, route=ip_network("10.32.1.128/32")),
+        routed(protocol=12, table=52),
         routed(protocol=3, route=ip_network("0.0.0.0/0")),
+        {"runs_calico": True, "hiding_routes": [(FOREIGN, FAR)], **routed(is_blocked=True)},
         routed(protocol=2, table=255, is_local=True),
         {"paths": [FAR._replace(node=None, to_address=RouteLookup(is_blocked=True))]},
         {"drops": dict.fromkeys(packets(HEALTHY)[:1], Drop("iptables", "POLICY-OF-ONE-POD"))},
     ],
 )
 def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
-    """Strict filters, routes of BGP daemons and of single pods, and network policies break nothing."""
+    """Strict filters, routes of BGP daemons and of a running Calico, and policies break nothing."""
     assert not said(**changes)
 
 
@@ -65,7 +66,7 @@ def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
         ({"non_forwarding_devices": ["eth0.7"]}, "forwarding-off", "net.ipv4.conf.eth0/7.forwarding=1"),
         ({"strict": ["eth0.7"], "uses_borrowed_addresses": True}, "reverse-path-strict", "rp_filter=2"),
         (routed(protocol=3, table=52), "route-overridden", "ip rule add to 10.32.0.0/16 lookup main"),
-        (routed(protocol=3), "route-overridden", "ip route del 10.32.1.0/24 proto 3"),
+        ({"hiding_routes": [(FOREIGN, FAR)]}, "route-overridden", "ip route del 10.32.1.0/24 proto 3"),
         (routed(is_blocked=True), "route-overridden", "are refused"),
         (
             {"rp_filter_remedies": {"eth1.7": 2}, "rp_filter_drops": 9},

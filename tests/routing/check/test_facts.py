@@ -37,7 +37,13 @@ VIEW = read(
         "ready": True,
         "known": True,
         "unrouted": {},
-        "pools": [{"name": "pods", "ranges": [{"range": "10.32.0.0/16"}, {"range": "fd00:32::/64"}]}],
+        "pools": [
+            {
+                "name": "pods",
+                "ranges": [{"range": "10.32.0.0/16"}, {"range": "fd00:32::/64"}],
+                "reserve": ["10.32.2.224/27"],
+            }
+        ],
         "members": [
             {"name": "a", "host": "172.30.0.1", "owned": ["10.32.0.0/24"], "lent": ["10.32.1.7"]},
             {"name": "b", "host": "172.30.0.2", "owned": ["10.32.1.0/24"], "lent": []},
@@ -123,6 +129,36 @@ CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOU
 def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> None:
     """Each change to a host gives the finding whose kind and words are in `expected`."""
     assert_finding(change, expected, VIEW.pools[0].prefixes)
+
+
+VIA_B = "via 172.30.0.2"
+
+
+@pytest.mark.parametrize(
+    ("route", "words"),
+    [
+        (f"10.32.2.64/26 {VIA_B} proto 80", "ip route del 10.32.2.64/26 proto 80"),
+        (f"10.32.2.64/26 {VIA_B} proto bird", "ip route del 10.32.2.64/26 proto 12"),
+        (f"10.32.2.9 {VIA_B} proto 80", "10.32.2.9/32"),
+        ("blackhole 10.32.2.64/26 proto bird", "on c are refused"),
+        ("unreachable 10.32.2.64/26", "on c are refused"),
+        ("fd00:32::40/122 dev eth0 proto 80", "ip -6 route del fd00:32::40/122 proto 80"),
+        ("10.32.2.0/26 dev eth0; ip route add 10.32.2.0/27 dev weaveipam0 proto 87", "10.32.2.0/26"),
+        ("10.32.2.64/26 dev eth0 table 52; ip rule add table 52", "table 52"),
+        ("10.32.2.64/26 dev eth0 table 52", ""),  # no rule selects the table
+        ("10.32.2.0/24 dev eth0 metric 3000", ""),
+        ("10.32.0.0/16 dev eth0", ""),  # our routes are longer
+        ("blackhole 10.32.0.64/26 proto 80", ""),  # local pods have longer routes
+        ("10.32.2.128 dev eth0", ""),  # a local pod with a borrowed address
+        (f"10.32.1.64/26 {VIA_B} proto bird", ""),  # the owner
+        ("10.32.2.64/26 via 172.30.0.99 proto bird", ""),  # a router
+        (f"10.32.2.224/27 {VIA_B} proto 80", ""),  # reserved by an import
+        (f"10.244.2.0/26 {VIA_B} proto 80", ""),  # the old network of a live migration
+    ],
+)
+def test_foreign_routes(route: str, words: str) -> None:
+    """A foreign route is named if it hides any part of another node's ranges, and not otherwise."""
+    assert_finding(f"ip route add {route}", words and f"route-overridden: {words}", VIEW.pools[0].prefixes)
 
 
 KUBE_PROXY = """

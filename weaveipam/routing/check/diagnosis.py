@@ -26,19 +26,19 @@ from weaveipam.routing.check.allow_rules import (
     for_services,
 )
 from weaveipam.routing.check.verdicts import Insiders, Packet
-from weaveipam.routing.kernel.routes import MAIN_TABLE, RouteLookup
+from weaveipam.routing.kernel.routes import MAIN_TABLE, Route, RouteLookup
 from weaveipam.routing.model import POD_DEVICES, Address, Device, Port, Prefix
 from weaveipam.routing.pods.tunnel import DEVICE, OVERHEAD_BYTES
 
-_ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
+ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
 """
 The route protocols of routing daemons: zebra, bird, bgp, isis and ospf.
 
-Their routes are not reported, because they may be the ones that other nodes publish via
-`routes.export_table`.
+Their routes may be the ones that other nodes publish via `routes.export_table`.
 """
 _POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
 """A fictitious pod interface for the test packets."""
+_IP = {4: "ip", 6: "ip -6"}
 _PROTOCOLS: Final = "tcp", "udp"
 _POD_PORT = 49732
 """An arbitrary port, for which no firewall is expected to have a rule."""
@@ -114,6 +114,10 @@ class Facts:
     prefixes: Sequence[Prefix]
     paths: Sequence[PathToAddress]
     """The paths to a sample of addresses from across the pools."""
+    hiding_routes: Sequence[tuple[Route, PathToAddress]] = ()
+    """A sample of the foreign routes inside the pools that win against ours, each with a hidden address."""
+    runs_calico: bool = False
+    """Whether calico-node still runs on this node, so that its pods need its routes."""
     uses_borrowed_addresses: bool = False
     """Whether local pods use IPv4 addresses that other nodes own."""
     non_forwarding_devices: Collection[str] = ()
@@ -371,35 +375,49 @@ def _check_duplicates(facts: Facts) -> Iterator[Report]:
 
 def _check_foreign_routes(facts: Facts) -> Iterator[Report]:
     causes: dict[Prefix, str] = {}
+    for route, path in facts.hiding_routes:
+        if not facts.runs_calico:
+            causes.setdefault(path.prefix, _describe_hiding_route(route, path))
     for path in facts.paths:
-        if cause := _describe_foreign_route(path, facts.protocol):
+        if facts.runs_calico and path.to_address.is_blocked:  # Calico blackholes this node's blocks
+            continue
+        if cause := _describe_foreign_rule(path, facts.protocol):
             causes.setdefault(path.prefix, cause)
     for prefix, cause in causes.items():
         yield Report.warning("route-overridden", why=f"packets to pods in {prefix} {cause}")
 
 
-def _describe_foreign_route(path: PathToAddress, protocol: int) -> str:
-    """Describes how another program's route diverts packets to pods, and the remedy. Empty if none does."""
-    lookup, ip = path.to_address, {4: "ip", 6: "ip -6"}[path.prefix.version]
+def _describe_foreign_rule(path: PathToAddress, protocol: int) -> str:
+    """Describes how another program's rule diverts packets to pods, and the remedy. Empty if none does."""
+    lookup, ip = path.to_address, _IP[path.prefix.version]
     if lookup.is_blocked and path.node is not None:  # BGP daemons blackhole the node's own ranges
         return f"are refused by a foreign rule or route. To find it: {ip} rule; {ip} route show table all"
-    if lookup.route is None or lookup.is_local or lookup.protocol in {protocol, *_ROUTING_DAEMONS}:
+    if lookup.table == MAIN_TABLE or lookup.is_local or lookup.protocol in {protocol, *ROUTING_DAEMONS}:
         return ""
-    if lookup.table != MAIN_TABLE:
-        return (
-            f"go to {lookup.device.name or 'another device'}, because table {lookup.table} comes before our "
-            f"routes and has a route to {lookup.route}. VPNs create such tables. Put a rule before it: {ip} "
-            f"rule add to {path.prefix} lookup main priority 100"
-        )
-    is_pod = lookup.route.num_addresses == 1
-    # A route that is shorter than the pool prefix only matches because our routes are not installed yet.
-    if path.node is None or is_pod or lookup.route.prefixlen < path.prefix.prefixlen:
-        return ""
+    return _describe_foreign_table(path, lookup.table, lookup.route)
+
+
+def _describe_foreign_table(path: PathToAddress, table: int, destination: Prefix | None) -> str:
     return (
-        f"on {path.member} go to {lookup.device.name or 'another device'}, because another program's route "
-        f"to {lookup.route} comes before ours. Stop that program, and run: {ip} route del {lookup.route} "
-        f"proto {lookup.protocol}"
+        f"{_describe_outcome(path)}, because table {table} comes before our routes and has a route to "
+        f"{destination}. VPNs create such tables. Put a rule before it: {_IP[path.prefix.version]} "
+        f"rule add to {path.prefix} lookup main priority 100"
     )
+
+
+def _describe_hiding_route(route: Route, path: PathToAddress) -> str:
+    if route.table != MAIN_TABLE:
+        return _describe_foreign_table(path, route.table, route.prefix)
+    return (
+        f"on {path.member} {_describe_outcome(path)}, because another program's route to {route.prefix} "
+        "comes before ours. Stop that program, and delete each such route: "
+        f"{_IP[path.prefix.version]} route del {route.prefix} proto {route.protocol}"
+    )
+
+
+def _describe_outcome(path: PathToAddress) -> str:
+    device = path.to_address.device.name
+    return f"go to {device}" if device else "are refused"
 
 
 def _check_mtu(facts: Facts) -> Iterator[Report]:

@@ -12,6 +12,7 @@ from pathlib import Path
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
 from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, ServicePort
+from weaveipam.routing.check.foreign_routes import find_hiding_routes
 from weaveipam.routing.kernel.addresses import AddressEntry, read_addresses
 from weaveipam.routing.kernel.links import read_link
 from weaveipam.routing.kernel.netlink import Netlink
@@ -41,7 +42,7 @@ def read_facts(
     responding: Collection[Address] = (),
 ) -> Facts:
     """
-    Returns all facts except the gossip ports, firewall drops and duplicate addresses.
+    Returns all facts except the gossip ports, firewall drops, duplicate addresses and `runs_calico`.
 
     `prefixes` are the routed prefixes, `mtu` is the pod MTU, and `choices` describe the Service addresses.
     `responding` includes the addresses that this host holds without an interface.
@@ -54,6 +55,7 @@ def read_facts(
         has_own_address = own_address is None or look_up(netlink, own_address).is_local
         source = own_address if has_own_address else None
         paths = [path for family in Family for path in _sample_paths(netlink, view, prefixes, family, source)]
+        hiding_routes = list(find_hiding_routes(netlink, config, view, prefixes))
         peers = _peer_routes(netlink, view)
         addresses = read_addresses(netlink)
         present = {*responding, *(it.assigned.interface.ip for it in addresses if it.is_service)}
@@ -72,6 +74,7 @@ def read_facts(
         protocol=config.protocol,
         prefixes=prefixes,
         paths=paths,
+        hiding_routes=hiding_routes,
         uses_borrowed_addresses=any(
             piece.member == view.name and piece.family is Family.V4 for piece in view.lent
         ),

@@ -185,6 +185,7 @@ class HostInspector:
         if force_reload or self._duplicates:  # a healthy node sends ARP probes only on request
             self._duplicates = find_duplicates({facts.own, *facts.nodes})
         facts = replace(facts, gossip_ports=routed.gossip_ports, duplicates=self._duplicates)
+        facts = replace(facts, runs_calico=any(detection.method for detection in announcer.calico))
         facts = replace(facts, drops=read_drops(self._nftables, packets(facts), force_reload=force_reload))
         reports = [*diagnose(facts), *self._others()]
         may_drop = any(report.event == "firewall-drops-pods" for report in reports)

@@ -87,7 +87,7 @@ class Plan:
         outdated = {
             (piece.family, block)
             for piece in changed
-            for root in _overlapping(self._roots[piece.family], piece.range)
+            for root in overlapping(self._roots[piece.family], piece.range)
             for block in self._outdated_blocks(root, piece)
         }
         old: set[NodeRoute] = set()
@@ -106,7 +106,7 @@ class Plan:
         if (piece.family, block) in self._cells or _is_cell(self.view, piece.family, block):
             yield block
             return
-        for half in _overlapping(_halves(block), piece.range):
+        for half in overlapping(_halves(block), piece.range):
             yield from self._outdated_blocks(half, piece)
 
     def _pop_routes(self, family: Family, block: Range) -> Iterator[NodeRoute]:
@@ -141,9 +141,9 @@ class _Planner:
         stretches: list[Stretch[_Hop]] = [Stretch(cell.start, cell.stop, None)]
         # The range before `low` can extend into the cell.
         stretches = overlay(stretches, self._stretches(self._view.owned[max(low - 1, 0) : high]))
-        stretches = overlay(stretches, _overlapping(self._lent, cell))
+        stretches = overlay(stretches, overlapping(self._lent, cell))
         if unknown := [stretch._replace(hop=None) for stretch in stretches if stretch.hop is _UNKNOWN]:
-            stretches = overlay(stretches, overlay(unknown, _overlapping(self._previous, cell)))
+            stretches = overlay(stretches, overlay(unknown, overlapping(self._previous, cell)))
         order = sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
         for start, stop, hop in aggregate(stretches, order):
             assert hop is not _UNKNOWN, "unknown hops were replaced by the previous ones"
@@ -201,7 +201,7 @@ def _halves(block: Range) -> tuple[Range, Range]:
     return Range(block.start, middle), Range(middle, block.stop)
 
 
-def _overlapping(spans: Sequence[_Span], addresses: Range) -> Sequence[_Span]:
+def overlapping(spans: Sequence[_Span], addresses: Range) -> Sequence[_Span]:
     """Returns those of the sorted, disjoint `spans` that overlap `addresses`."""
     low = bisect_right(spans, addresses.start, key=_STOP)
     return spans[low : bisect_left(spans, addresses.stop, low, key=_START)]

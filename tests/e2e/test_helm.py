@@ -237,14 +237,16 @@ def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
         assert ("no-cert-reissue" in output) is (mode == "local")
 
 
-def test_a_migration_needs_a_safe_method_of_calico(user: Administrator) -> None:
-    """The chart rejects a migration while Calico would detect the tunnel's address as the node's."""
+def test_the_pod_network_needs_a_safe_method_of_calico(user: Administrator) -> None:
+    """The chart rejects a migration or an import while Calico would adopt the tunnel's address."""
     daemons = "sed s/weaveipam-uninstall/calico-node/ deploy/kubernetes/uninstall/daemonset.yaml"
     set_env = "kubectl -n kube-system set env daemonset/calico-node"
     user.run(f"{daemons} | kubectl create -f - && {set_env} IP=autodetect")
     install = f"{INSTALL} --set 'podNetwork.migration=true,podNetwork.ranges={{10.245.0.0/16}}'"
 
     assert "first-found" in user.run(install, fails=True)
+    assert "first-found" in user.run(INSTALL, fails=True)
+    user.run(f"{INSTALL} --dry-run=server --set podNetwork.enabled=false,services.enabled=true")
     user.run(f"{set_env} IP_AUTODETECTION_METHOD=kubernetes-internal-ip")
     user.run(install)
 

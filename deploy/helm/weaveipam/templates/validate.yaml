@@ -174,7 +174,7 @@ the tag with which the chart was packaged is always right.
       "Calico still runs, and would allocate the same addresses as weaveipam. "
       "Remove it as the manual says for MicroK8s, or choose other addresses in podNetwork.ranges") }}
   {{- end }}
-  {{- range and $values.enabled $network.migration | ternary (list "kube-system" "calico-system") list }}
+  {{- range and $values.enabled $network.enabled | ternary (list "kube-system" "calico-system") list }}
     {{- with lookup "apps/v1" "DaemonSet" . "calico-node" }}
       {{- $env := dict }}
       {{- range (first .spec.template.spec.containers).env }}{{ $_ := set $env .name .value }}{{ end }}

@@ -29,7 +29,7 @@ def mark_findings(prefixes: Sequence[Prefix]) -> Iterator[Report]:
         why = (
             f"Calico's nftables rules set the packet mark {_ALLOWED:#x}, which kube-router reads as allowed, "
             "so NetworkPolicies may not protect the pods on this node. Move Calico to other bits: kubectl "
-            "patch felixconfigurations.crd.projectcalico.org default --type merge -p "
+            "patch felixconfigurations default --type merge -p "
             f'\'{{"spec":{{"nftablesMarkMask":{_FREE_BITS}}}}}\'. If calico-node sets the mask in an '
             "environment variable, as RKE2's Canal does, change that variable instead. If Calico is "
             "uninstalled, reboot the node"

@@ -39,7 +39,7 @@ TUNNEL = {"a": "10.244.1.0", "b": "10.244.1.16"}
 FOREIGN = {"a": "10.244.1.9", "b": "10.244.1.25"}
 """An address of each host's block that a new pod on the other host gets."""
 STEPS = sections(ROOT / "docs" / "migration" / "calico.md")["Import the pod network"]
-CLEAN = STEPS[3].partition("# Firewall rules")[2]
+CLEAN = STEPS[4].partition("# Firewall rules")[2]
 """The guide's commands for each node, without the first, because these hosts share the machine's files."""
 POLICY = """
 for x in iptables-legacy iptables-nft ip6tables-legacy ip6tables-nft; do

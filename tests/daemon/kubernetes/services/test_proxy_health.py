@@ -226,3 +226,16 @@ def test_a_remote_address_is_withdrawn_while_it_is_outdated() -> None:
     assert "b" == announcers_after(1)
     segment.proxies["a"] = "healthy"
     assert "ab" == announcers_after(3)
+
+
+def test_a_change_before_the_first_failed_check_outlasts_a_restart() -> None:
+    """A daemon that stops before it notices the failure still knows which Service is outdated."""
+    segment = Segment("ab")
+    segment.proxies = dict.fromkeys("ab", "healthy")
+    segment.run(5)
+    segment.proxies["a"] = "hung"
+    segment.change("a", backends=1)
+    segment.run(0.001)
+    segment.restart("a", 60)
+
+    assert "b" == segment.holders("a")

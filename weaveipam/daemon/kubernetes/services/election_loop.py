@@ -228,6 +228,7 @@ class ElectionLoop:
                 snapshot = Snapshot(services, inputs.servers, self._state.hosts, inputs.calico)
                 prerequisites = self._state.prerequisites
             if inputs.services is not None:
+                await self._proxy.store()
                 await asyncio.to_thread(writer.write, snapshot)
             if stored != prerequisites:
                 stored = prerequisites

@@ -114,12 +114,16 @@ class ProxyHealth:
 
     @property
     def memory(self) -> frozenset[str] | None:
-        """The outdated Services, to be stored across restarts. None if the proxy has never responded."""
-        return self._find_outdated() if self._was_present or self._has_responded else None
+        """The Services that may be outdated, to be stored. None if the proxy has never responded."""
+        return self._find_unconfirmed() if self._was_present or self._has_responded else None
 
     def _find_outdated(self) -> frozenset[str]:
         if self._failing_since == math.inf and (self._has_responded or not self._was_present):
             return frozenset()
+        return self._find_unconfirmed()
+
+    def _find_unconfirmed(self) -> frozenset[str]:
+        """Returns the Services whose last change no passed check has followed."""
         synced_at = self._healthy_at - self._lag_s
         return frozenset(name for name, at in self._changed_at.items() if at >= synced_at)
 
@@ -148,6 +152,7 @@ class ProxyHealth:
             self._failing_since, self._failed_at = min(self._failing_since, now), now
         elif now >= self._failed_at + RECOVERY_S:
             self._failing_since, self._healthy_at, self._lag_s = math.inf, now, SYNC_S
+            self._changed_at = {name: at for name, at in self._changed_at.items() if at >= now - STUCK_S}
         if response == "stuck":
             self._lag_s = STUCK_S
 

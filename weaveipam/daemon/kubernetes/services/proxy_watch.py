@@ -35,6 +35,7 @@ class ProxyWatch:
     def __init__(self, data_dir: Path, ports: Mapping[str, int] = PORTS) -> None:
         self._data_dir, self._ports = data_dir, ports
         self._stored: dict[str, frozenset[str]] = {}
+        self._storing = asyncio.Lock()
         for name in ports:
             with suppress(OSError):
                 self._stored[name] = frozenset((data_dir / name).read_text(errors="replace").split())
@@ -68,9 +69,15 @@ class ProxyWatch:
         for name, health in self.health.items():
             if searches or health.status.name:
                 health.note_response(await check_health(self._ports[name]), time.monotonic())
-                await self._store(name, health.memory)
+                await self.store()
             if health.status.has_responded:
                 return
+
+    async def store(self) -> None:
+        """Stores the changes that a proxy may have missed. Call it before storing the Services themselves."""
+        async with self._storing:
+            for name, health in self.health.items():
+                await self._store(name, health.memory)
 
     async def _store(self, name: str, memory: frozenset[str] | None) -> None:
         if memory is not None and memory != self._stored.get(name):

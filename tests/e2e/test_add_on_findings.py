@@ -36,9 +36,11 @@ def test_a_node_that_forwards_nothing_is_in_the_metrics(tmp_path_factory: pytest
         run(cluster, NODE, *(f"iptables -t nat {it} KUBE-SERVICES" for it in ("-N", "-A PREROUTING -j")))
         run(cluster, NODE, "sysctl -qw net.ipv4.ip_forward=0", "iptables -P FORWARD DROP")
         cluster.add_service("web", [Announced(ADDRESS, "layer2")], [NODE])
+        run(cluster, NODE, f"iptables -t nat -A KUBE-SERVICES -d {ADDRESS} -j DNAT --to 10.244.1.5")
         cluster.start(NODE)
 
         def has_findings() -> bool:
+            assert cluster.reach(ADDRESS) is None
             metrics = Transport(str(cluster.daemons[NODE].socket)).fetch("/metrics").decode()
             return all(f'{kind}"}} 1.0' in metrics for kind in ("forwarding-off", "firewall-drops-services"))
 

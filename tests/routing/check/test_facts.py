@@ -161,7 +161,14 @@ def test_foreign_routes(route: str, words: str) -> None:
     assert_finding(f"ip route add {route}", words and f"route-overridden: {words}", VIEW.pools[0].prefixes)
 
 
+CLIENT = """
+    for pod in 10.32.1.5 fd00:32::5; do
+        ip route add $pod dev eth0; ip neighbour add $pod lladdr 02:00:00:00:00:01 dev eth0
+        echo > /dev/udp/$pod/80
+    done
+"""
 KUBE_PROXY = """
+    ip link set eth0 address 02:00:00:00:00:01
     for it in iptables ip6tables; do $it -t nat -N KUBE-SERVICES; $it -t nat -A PREROUTING -j KUBE-SERVICES
     done
     iptables -t nat -N KUBE-MARK-MASQ; iptables -t nat -A KUBE-SERVICES ! -s 10.32.0.0/16 -j KUBE-MARK-MASQ
@@ -193,23 +200,31 @@ ANNOUNCE_V6 = ANNOUNCE.replace("172.30.0.200/32", "fd30::200/128")
 )
 def test_forwarding_beside_another_pod_network(change: str, expected: str) -> None:
     """A node must forward the clients of its Services, unless they may bypass kube-proxy."""
-    assert_finding(KUBE_PROXY + change, expected, ())
+    assert_finding(KUBE_PROXY + change, expected, (), CLIENT)
 
 
-def assert_finding(change: str, expected: str, prefixes: Sequence[Prefix]) -> None:
+def test_forwarding_may_be_off_if_no_client_needs_it() -> None:
+    """All endpoints may be on the host network."""
+    assert_finding(f"{KUBE_PROXY}{ANNOUNCE} eth0; {ANNOUNCE_V6} eth0; {NO_FORWARDING}", "", ())
+
+
+def assert_finding(change: str, expected: str, prefixes: Sequence[Prefix], client: str = "") -> None:
     """Changes a healthy host that routes `prefixes`, and compares its findings with `expected`."""
     if not (shutil.which("iptables") and shutil.which("nft")):
         pytest.skip("not installed: iptables or nft")
 
     def findings() -> list[tuple[str, str]]:
-        subprocess.run(["sh", "-ec", HEALTHY + change.replace(CLIENTS, OFFICE)], check=True)
         choices = WEB, FAR, WEB._replace(address=ip_address("fd30::200"))
         facts = read_facts(RoutesConfig(), VIEW, prefixes, 1450, {it.address: it for it in choices})
         facts = replace(facts, drops=read_drops(Nftables(), packets(facts), force_reload=True))
         return [(report.event, str(report.fields)) for report in diagnose(facts)]
 
     with closing(Segments()) as lab:
-        found = within(lab.add("a", 0, 1), findings)
+        host, script = lab.add("a", 0, 1), HEALTHY + change.replace(CLIENTS, OFFICE)
+        within(host, lambda: subprocess.run(["sh", "-ec", script], check=True))
+        if client:
+            within(lab.add("b", 0, 2), lambda: subprocess.run(["bash", "-ec", client], check=True))
+        found = within(host, findings)
 
     kind, _, words = expected.partition(": ")
     assert [kind] * bool(kind) == [event for event, _ in found]

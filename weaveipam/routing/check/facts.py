@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -26,7 +27,7 @@ PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
 PORTS_MAX = 64
 """The most Service ports whose packets are traced through the firewalls."""
-_COUNTERS = Path("/proc/thread-self/net/netstat")
+_COUNTERS = Path("/proc/thread-self/net")
 _EBPF_DEVICES = frozenset({"cilium_host", "bpfin.cali"})
 """The devices of Cilium and of Calico's eBPF mode, which can bypass both kube-proxy and IP forwarding."""
 _ARP_BY_DEVICE = (1, 2, 8)
@@ -83,7 +84,7 @@ def read_facts(
         announced=dict(samples.values()),
         ipvs_ports=_sample_ports(held, choices) if proxied else (),
         ipvs_answers_arp=_ipvs_answers_arp(addresses, [choices[key] for key in choices.keys() & proxied]),
-        rp_filter_drops=_count_filtered(),
+        rp_filter_drops=_read_counter("netstat", "IPReversePathFilter"),
         connections=read_sysctl("nf_conntrack_count", "netfilter") or 0,
         connections_max=read_sysctl("nf_conntrack_max", "netfilter") or 0,
         nodes=frozenset(filter(None, view.nodes.values())),
@@ -96,10 +97,12 @@ def _add_forwarding(facts: Facts, to_pods: set[str], choices: Mapping[Address, C
     """Returns the facts with those about IP forwarding. `to_pods` are the devices that lead to IPv4 pods."""
     own_versions = {prefix.version for prefix in facts.prefixes}
     other_pods = _other_pod_networks({address.version for address in facts.announced} - own_versions)
+    # Endpoints on the host network need no forwarding, so only a dropped packet shows that a Service does.
+    needed = own_versions.union(filter(_has_refused_to_forward, other_pods))
     blocked = {
         address: device.name
         for address, device in facts.announced.items()
-        if address.version in {*own_versions, *other_pods} and not _forwards(address.version, device.name)
+        if address.version in needed and not _forwards(address.version, device.name)
     }
     # IPVS forwards only the replies, and the clients of a `remote` address can arrive on any device.
     to_clients = {
@@ -121,6 +124,15 @@ def _other_pod_networks(versions: Iterable[int]) -> dict[int, list[Prefix]]:
         return {}
     detectors = {version: read_detector(version) for version in versions if has_rules(version)}
     return {version: [it] if isinstance(it, Prefix) else [] for version, it in detectors.items()}
+
+
+def _has_refused_to_forward(version: int) -> bool:
+    """Returns whether the kernel has dropped a packet for another host since the boot."""
+    if version == Family.V4:
+        return _read_counter("snmp", "InAddrErrors") > 0
+    with suppress(OSError):
+        return bool(re.search(r"Ip6InAddrErrors\s+[1-9]", (_COUNTERS / "snmp6").read_text()))
+    return False
 
 
 def _forwards(version: int, device: str) -> bool:
@@ -207,11 +219,11 @@ def _sample_ports(held: Mapping[Address, Device], choices: Mapping[Address, Choi
     return [*dict.fromkeys((*distinct.values(), *ports))][:PORTS_MAX]
 
 
-def _count_filtered() -> int:
-    """Returns the number of packets that reverse path filters have dropped, or 0 if it cannot be read."""
+def _read_counter(file: str, name: str) -> int:
+    """Returns a counter from the first table of a file in /proc/net, or 0 if it cannot be read."""
     with suppress(OSError, ValueError):
-        names, values = (line.split() for line in _COUNTERS.read_text().splitlines()[:2])
-        return int(values[names.index("IPReversePathFilter")])
+        names, values = (line.split() for line in (_COUNTERS / file).read_text().splitlines()[:2])
+        return int(values[names.index(name)])
     return 0
 
 

@@ -51,6 +51,7 @@ class VirtualHost:
         self.interface = ip_interface(f"10.0.0.{number}/16")
         self.address = self.interface.ip
         self.device = DeviceState(DEVICE, INDEX, hardware=name)
+        self.other_devices: list[DeviceState] = []
         self._routes = messages.LinkRoutes([(INDEX, GATEWAY if has_gateway else None)])
         self._has_default_route = True
         self.has_address = True
@@ -176,7 +177,7 @@ class VirtualHost:
         has_route = self._has_default_route and self.has_address
         routes = self._routes if has_route and not self.uses_policy_table else messages.LinkRoutes([])
         return HostFacts(
-            [self.device],
+            [self.device, *self.other_devices],
             {DeviceAddress(self.interface, INDEX): True} if self.has_address else {},
             routes if request.reads_routes else None,
             dict(self.places),

@@ -76,9 +76,13 @@ class Outages:
         entries = list(self._entries_for(plan, self._entries))
         if not entries or not (condition or any(entry["address"] in self._lasting for entry in entries)):
             return None
-        sentences = (f"no node announces {entry['address']}: {entry['why']}" for entry in entries)
-        return Event(entries[0]["reason"], "; ".join(sentences))
+        return Event(entries[0]["reason"], "; ".join(map(_describe, entries)))
 
     @staticmethod
     def _entries_for(plan: ServicePlan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
         return (entries[ip.address] for ip in plan.addresses if ip.address in entries)
+
+
+def _describe(entry: Entry) -> str:
+    verb = "can serve" if entry["reason"] == "NoFitNode" else "announces"
+    return f"no node {verb} {entry['address']}: {entry['why']}"

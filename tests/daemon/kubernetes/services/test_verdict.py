@@ -240,6 +240,19 @@ def test_removing_kube_proxy_moves_nothing() -> None:
     assert ("", {0}) == (takers(segment), segment.outages())
 
 
+def test_cilium_on_the_port_of_kube_proxy_is_no_outage() -> None:
+    """Cilium passes the health checks of the kube-proxy that it has replaced, but needs no rules."""
+    segment = healthy()
+    for host in segment.hosts.values():
+        host.other_devices.append(
+            host.device._replace(name="cilium_host", number=99, hardware=f"{host.name}2")
+        )
+    segment.flushed.update("abc")
+    segment.run(VERDICT_S)
+
+    assert ([], {0}) == (segment.findings(), segment.outages())
+
+
 def test_verdicts_count_once_all_daemons_support_them() -> None:
     """During an upgrade, a new cause is only reported."""
     segment = healthy("abcd")

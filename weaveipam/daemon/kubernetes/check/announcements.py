@@ -42,7 +42,7 @@ def _outage_findings(outages: Sequence[Announcement]) -> list[ClusterProblem]:
     groups = sorted(by_reason.items(), key=lambda group: len(_services(group[1])), reverse=True)
     cure = "Run `weaveipam announcements` to see each address."
     findings = [
-        replace(_finding(_services(entries), why, cure), causes=_causes(why, entries))
+        replace(_finding(_services(entries), why, cure, entries[0]["reason"]), causes=_causes(why, entries))
         for why, entries in groups[:FINDINGS_MAX]
     ]
     if rest := [entry for _, entries in groups[FINDINGS_MAX:] for entry in entries]:
@@ -78,6 +78,7 @@ async def _unwatched_findings(client: Client) -> list[ClusterProblem]:
     return [_finding(names, why, f"{ENABLE} {_CLEAR}")] if names else []
 
 
-def _finding(names: Sequence[str], why: str, cure: str) -> ClusterProblem:
-    cause = f"No node announces {'Services' if names[1:] else 'Service'} {listed(names)}: {why}."
+def _finding(names: Sequence[str], why: str, cure: str, reason: str = "") -> ClusterProblem:
+    verb = "can serve" if reason == "NoFitNode" else "announces"
+    cause = f"No node {verb} {'Services' if names[1:] else 'Service'} {listed(names)}: {why}."
     return make_problem(SERVICE_UNANNOUNCED, cause, cure, services=tuple(names))

@@ -210,12 +210,16 @@ class ElectionState:
         known = {**self.prerequisites, API: now < self._timers.watching_until, proxy.name: proxy.is_healthy}
         if proxy.name != KUBE_PROXY:
             known = {name: has for name, has in known.items() if name not in PROXY_RULES.values()}
+        expected = {name for name in known if name in presence.elsewhere}
+        # Cilium can serve kube-proxy's health port after it has replaced kube-proxy.
+        if proxy.is_healthy and all(link.name != "cilium_host" for link in own.links):
+            expected.update(PROXY_RULES.values())
         # A node ignores ARP from an address that it has itself, and with IPVS, it has all of them.
         ignored = ADDRESS_FILTERED if IPVS in presence.elsewhere else None
         evidence = [
             *(Evidence(fault) for fault in own.local.evidence if fault.kind != ignored),
             *self._links.evidence(now),
-            *find_losses(known, presence.elsewhere),
+            *find_losses(known, expected),
         ]
         if proxy.is_failing:
             broken = self.results.addresses_to_give_up(

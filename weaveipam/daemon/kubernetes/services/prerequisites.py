@@ -36,11 +36,8 @@ def remember(known: Mapping[str, bool], observed: Mapping[str, bool]) -> dict[st
     return {name: has for name, has in {**known, **observed}.items() if has or name in known}
 
 
-def find_losses(known: Mapping[str, bool], elsewhere: Container[str]) -> Iterator[Evidence]:
-    """Yields the evidence for each lost prerequisite, given those that other live nodes have."""
+def find_losses(known: Mapping[str, bool], expected: Container[str]) -> Iterator[Evidence]:
+    """Yields the evidence for each lost prerequisite, given those that this node should have."""
     for name, fault in _LOSSES.items():
-        is_expected = name in elsewhere or (
-            fault.kind == fitness.RULES_LOST and known.get(fitness.KUBE_PROXY)
-        )
-        if known.get(name) is False and is_expected:
+        if known.get(name) is False and name in expected:
             yield Evidence(fault._replace(needs=name), _CONFIRM_S.get(name))

@@ -14,12 +14,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+from simulations.testbeds.kubernetes.layout import Layout
 from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWNS, CLONE_NEWUTS, unshare
 from simulations.testbeds.kubernetes.programs import RUNTIME_PROGRAMS, program
 
 PRIVATE_DIRECTORIES = ("/var/lib", "/var/log", "/opt", "/run")
 """
-The directories that are private to each node. The rest is shared with the machine, with an overlay on /etc.
+The directories that are private to each node, besides an overlay on /etc.
+
+The rest is shared with the machine, unless the node has its own root directory.
 """
 
 _KERNEL_SETTINGS = {
@@ -46,6 +49,8 @@ def main() -> None:
     _mount("--make-rslave", "/")
     _mount_kernel_views(directory)
     _mount_directories(directory)
+    if Layout(directory.parent.name).variant.has_own_root:
+        _change_root(directory)
     _mount("--make-rshared", "/")  # as systemd does, because pods with mountPropagation need it
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
     # Ignoring SIGCHLD makes the kernel reap orphaned processes automatically.
@@ -85,6 +90,24 @@ def _mount_directories(directory: Path) -> None:
         _mount("--bind", private, name)
     for name in ("/run/lock", "/run/netns", "/opt/cni/bin"):
         Path(name).mkdir(parents=True, exist_ok=True)
+
+
+def _change_root(directory: Path) -> None:
+    """Moves to a root with only the node's mounts, the cluster's directory and read-only system programs."""
+    root = directory / "root"
+    root.mkdir(exist_ok=True)
+    _mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", root)
+    for name in (str(directory.parent), "/dev", "/etc", "/proc", "/sys", *PRIVATE_DIRECTORIES):
+        _mount("--rbind", "-o", "X-mount.mkdir", name, f"{root}{name}")
+    for name in ("/usr", "/bin", "/sbin", "/lib", "/lib64"):
+        if Path(name).exists():
+            _mount("--bind", "-o", "ro,X-mount.mkdir", name, f"{root}{name}")
+    (root / "var" / "run").symlink_to("/run")
+    for name in ("tmp", "machine"):
+        (root / name).mkdir()
+    os.chdir(root)
+    subprocess.run([program("pivot_root"), ".", "machine"], check=True)
+    subprocess.run([program("umount"), "--lazy", "/machine"], check=True)
 
 
 def _write_etc() -> None:

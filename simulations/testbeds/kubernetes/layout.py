@@ -36,6 +36,8 @@ class Variant(NamedTuple):
     """Whether nodes and Services also have IPv6 addresses."""
     has_proxy: bool = True
     """Whether the nodes run kube-proxy."""
+    has_own_root: bool = False
+    """Whether each node has its own root directory, so that it cannot write to the machine's files."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -262,9 +262,12 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
     assert "KUBE-ROUTER" not in shell(first, "iptables-save")
 
     follow(user, "Roll back a node", second)
-    add_pod(user, "rolled-back", second)
-    assert_networks([OLD], [OLD, NEW])
-    user.run("kubectl delete pod rolled-back")
+    if enforced and old.enforces_policies:  # obey the cordon, because kube-router's rules are still there
+        assert_networks([OLD], [NEW])
+    else:
+        add_pod(user, "rolled-back", second)
+        assert_networks([OLD], [OLD, NEW])
+        user.run("kubectl delete pod rolled-back")
     reboot(user, second, old, enforced=False)
     assert_networks([OLD], [OLD])
 

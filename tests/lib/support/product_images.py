@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
@@ -28,17 +29,22 @@ def flannel_binaries() -> list[Path]:
 
 def kube_router_binaries() -> list[Path]:
     """Returns the binaries in kube-router's image, and skips the test if one is missing."""
-    binaries = [supplied("kube-router"), supplied("iptables-wrapper")]
-    ipset = find("ipset")
-    if ipset is None:
-        pytest.skip("ipset is missing: apt-get install ipset")
-    return [*binaries, Path(ipset)]
+    return [supplied("kube-router"), supplied("iptables-wrapper"), packaged("ipset")]
 
 
-def load_image(user: User, name: str, binaries: list[Path]) -> None:
-    """Imports an image with these binaries into all nodes. The first binary is its entry point."""
+def packaged(name: str) -> Path:
+    """Returns a binary from the Debian package of the same name, and skips the test if it is missing."""
+    if (path := find(name)) is None:
+        pytest.skip(f"{name} is missing: apt-get install {name}")
+    return Path(path)
+
+
+def load_image(
+    user: User, name: str, binaries: list[Path], links: Mapping[str, str] = _WRAPPER_LINKS
+) -> None:
+    """Imports an image with these binaries and links into all nodes. The first binary is its entry point."""
     archive = user.checkout / "product.tar"
-    image.save_product(archive, name, binaries, _WRAPPER_LINKS)
+    image.save_product(archive, name, binaries, links)
     for node in user.nodes:
         node.import_images(archive)
     archive.unlink()

@@ -69,6 +69,8 @@ class OldNetwork(ABC):
     """The name of the network's file in /etc/cni/net.d."""
     enforces_policies = False
     """Whether the network enforces NetworkPolicies for its own pods."""
+    masquerades_as_node = False
+    """Whether masqueraded connections get the node IP, as they do without a bridge or tunnel."""
 
     def install(self, user: User) -> None:
         """Starts the network on all nodes."""
@@ -121,12 +123,15 @@ def add_pod(user: User, name: str, node: Node) -> None:
     user.run(f"kubectl wait --for=condition=Ready pod/{name} --timeout=4m")
 
 
-def assert_traffic(user: User, *networks: list[str], enforced: bool, old_enforced: bool = False) -> None:
+def assert_traffic(
+    user: User, *networks: list[str], enforced: bool, old_enforced: bool = False, as_node: bool = False
+) -> None:
     """
     The pods of each node are in these networks, and all of them reach each other and the Service.
 
     The port that the policy denies is closed on the pods of the new network if and only if it is `enforced`.
     With `old_enforced`, it must be closed on the pods of the old network.
+    For `as_node`, see `OldNetwork.masquerades_as_node`.
     """
     pods, nodes = observe.pods(user.cluster), {node.name: node for node in user.nodes}
     for name, expected in zip(nodes, networks, strict=True):
@@ -148,7 +153,7 @@ def assert_traffic(user: User, *networks: list[str], enforced: bool, old_enforce
         assert {} == probes.unreachable(namespace, [other.address for other in pods], 10)
         for address in (*servers.values(), *[service] * 8):
             assert probes.fetch(namespace, address, 80, 10) is None, (pod, address)
-    assert_sources(namespaces, service)
+    assert_sources(namespaces, service, [str(node.address) for node in user.nodes if as_node])
 
 
 def assert_port(client: Path, server: Path, address: str, port: int, *, is_open: bool) -> None:
@@ -163,11 +168,12 @@ def assert_port(client: Path, server: Path, address: str, port: int, *, is_open:
         wait_until(lambda: connects() == is_open)  # kube-router needs a moment for a new pod
 
 
-def assert_sources(namespaces: dict[str, Path], service: str) -> None:
+def assert_sources(namespaces: dict[str, Path], service: str, node_ips: list[str]) -> None:
     """
     Through the Service, servers see the addresses that an enforced policy would need.
 
-    On the same network this is the client pod. Otherwise it is in the guide's `ipBlock` for the pod CIDRs.
+    On the same network this is the client pod. Otherwise it is in the guide's `ipBlock` for the pod CIDRs,
+    or one of `node_ips`, which the other `ipBlock` admits.
     """
     with ExitStack() as stack:
         listeners = [
@@ -182,7 +188,7 @@ def assert_sources(namespaces: dict[str, Path], service: str) -> None:
                 connection, (source, _) = listener.accept()
                 connection.close()
             server = listener.getsockname()[0]
-            assert ip_address(source) in ip_network(f"{OLD}0.0/15"), (client, server)
+            assert source in node_ips or ip_address(source) in ip_network(f"{OLD}0.0/15"), (client, server)
             if server != client and server.startswith(OLD) == client.startswith(OLD):
                 assert client == source, server
 
@@ -231,7 +237,13 @@ def migrate(user: User, old: OldNetwork, *, enforced: bool) -> None:
     This includes a node with pods of both networks, a rollback, reboots, and Weave Net's ports.
     """
     first, second = user.nodes
-    assert_networks = partial(assert_traffic, user, enforced=enforced, old_enforced=old.enforces_policies)
+    assert_networks = partial(
+        assert_traffic,
+        user,
+        enforced=enforced,
+        old_enforced=old.enforces_policies,
+        as_node=old.masquerades_as_node,
+    )
     values = f"ports.gossip=7783,ports.http=7784,networkPolicy.image={KUBE_ROUTER}"
     if enforced:
         values += ",networkPolicy.enabled=true"

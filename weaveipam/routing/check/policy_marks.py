@@ -2,8 +2,9 @@
 Detects whether Calico's packet mark makes kube-router allow traffic that a NetworkPolicy denies.
 
 Both programs use the same bit of the packet mark to mean "allowed", and the last rule of Calico's forward
-chain sets that bit on every packet. This is harmless if Calico uses iptables, because kube-router's rules run
-first. If Calico uses nftables, it has its own table, which can run before kube-router's rules.
+chain sets that bit on every packet. If Calico uses nftables, it has its own table, which can run before
+kube-router's rules. With iptables, that rule runs after kube-router's, so only the packets of Calico's own
+pods on this node can be affected. That is not reported, because it ends when the switched node reboots.
 """
 
 from __future__ import annotations

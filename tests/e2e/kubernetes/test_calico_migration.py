@@ -44,7 +44,7 @@ def test_traffic_and_policies_survive_live_migration(tmp_path: Path) -> None:
         load_image(user, KUBE_ROUTER, kube_router)
         live_migration.prepare(user, old)
         (move_marks,) = live_migration.STEPS["Plan NetworkPolicy enforcement"]
-        user.run(move_marks.replace("nftablesMarkMask", "iptablesMarkMask"))
+        user.run(move_marks)
         live_migration.add_temporary_rule(user)
         live_migration.migrate(user, old, enforced=True)
         live_migration.remove_temporary_rule(user)

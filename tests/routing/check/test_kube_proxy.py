@@ -12,7 +12,7 @@ import pytest
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.config.cluster_facts import HEALTH_PORT
-from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
+from weaveipam.routing.check.kube_proxy import FlushWatch, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.kernel.proxy_rules import has_rules
 from weaveipam.routing.pods.owners import read
 
@@ -138,11 +138,12 @@ def test_missing_rules(segments: Segments, script: str, versions: list[int]) -> 
 
 
 def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) -> None:
-    """Only a running kube-proxy whose chains were emptied is reported, not one that has no chains."""
+    """Only a running kube-proxy that has lost its rules is reported, not one that has had none."""
+    watch = FlushWatch()
 
     def kinds_after(script: str) -> list[str]:
         subprocess.run(["sh", "-ec", script], check=True)
-        return [report.event for report in flushed_findings([4, 6])]
+        return [report.event for report in watch.findings([4, 6])]
 
     def flush() -> None:
         with socket.create_server(("127.0.0.1", HEALTH_PORT)):
@@ -152,5 +153,7 @@ def test_flushed_rules_are_reported_while_kube_proxy_runs(segments: Segments) ->
         assert [] == kinds_after("true")
         with socket.create_server(("127.0.0.1", HEALTH_PORT)):  # it has been switched to nftables mode
             assert [] == kinds_after("nft 'table ip kube-proxy { chain services { counter; }; }'")
+            assert ["kube-proxy-rules-flushed"] == kinds_after("nft flush ruleset")
+            assert [] == kinds_after("ip link add cilium_host type veth")
 
     within(segments.add("a", 0, 1), flush)

@@ -46,12 +46,12 @@ _NAMES = {
     """,
     Kind("network", "critical", "WeaveipamOutage"): """
         packets-lost large-packets-lost pod-cut-off kube-proxy-rules-flushed service-address-conflict
-        forwarding-off masquerade-missing node-address-duplicate
+        forwarding-off masquerade-missing
     """,
     Kind("network", "critical", "WeaveipamNetworkProblem"): """
         routes-stopped routes-refused kernel-refused pool-not-routed nodes-unreachable address-not-announced
         cni-not-installed service-address-filtered service-link-dead kube-proxy-down default-route-lost
-        services-not-watched service-address-unanswered port-filter-missing
+        services-not-watched service-address-unanswered port-filter-missing node-address-duplicate
     """,
     Kind("network", "warning"): """
         firewall-drops-pods firewall-drops-tunnel firewall-drops-gossip firewall-drops-services conntrack-full

@@ -35,6 +35,9 @@ DEFAULT_ROUTE = {4: "route4", 6: "route6"}
 PROXY_RULES = {4: "rules4", 6: "rules6"}
 IPVS = "ipvs"
 
+EBPF_DEVICES = frozenset({"cilium_host", "bpfin.cali"})
+"""The devices of Cilium and of Calico's eBPF mode, which can bypass both kube-proxy and IP forwarding."""
+
 
 class Fault(NamedTuple):
     """One reason why a node is unfit. An empty `device`, `version` or `mode` covers all of them."""

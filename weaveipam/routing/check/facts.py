@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
+from weaveipam.core.protocol.fitness import EBPF_DEVICES
 from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, ServicePort
 from weaveipam.routing.check.foreign_routes import find_hiding_routes
 from weaveipam.routing.kernel.addresses import AddressEntry, read_addresses
@@ -28,8 +29,6 @@ PATHS_MAX = 16
 PORTS_MAX = 64
 """The most Service ports whose packets are traced through the firewalls."""
 _COUNTERS = Path("/proc/thread-self/net")
-_EBPF_DEVICES = frozenset({"cilium_host", "bpfin.cali"})
-"""The devices of Cilium and of Calico's eBPF mode, which can bypass both kube-proxy and IP forwarding."""
 _ARP_BY_DEVICE = (1, 2, 8)
 """The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
 
@@ -120,7 +119,7 @@ def _add_forwarding(facts: Facts, to_pods: set[str], choices: Mapping[Address, C
 
 def _other_pod_networks(versions: Iterable[int]) -> dict[int, list[Prefix]]:
     """Returns `Facts.other_pods`, for those of the IP versions in which kube-proxy handles the clients."""
-    if not _EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex()):
+    if not EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex()):
         return {}
     detectors = {version: read_detector(version) for version in versions if has_rules(version)}
     return {version: [it] if isinstance(it, Prefix) else [] for version, it in detectors.items()}

@@ -13,6 +13,7 @@ Each request has a `depth`, which specifies how much work to do:
 from __future__ import annotations
 
 import math
+import random
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -33,7 +34,7 @@ from weaveipam.routing.check.facts import read_facts
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.firewalls import Nftables, read_drops
 from weaveipam.routing.check.forward_watch import ForwardWatch
-from weaveipam.routing.check.kube_proxy import flushed_findings, kube_proxy_findings, pod_prefixes
+from weaveipam.routing.check.kube_proxy import FlushWatch, kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.local_policy import local_policy_findings
 from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.path_monitor import PathMonitor
@@ -49,6 +50,8 @@ INSPECT_S = 60.0
 """Seconds between periodic inspections of the host."""
 REINSPECT_S = 15.0
 """Seconds between periodic inspections while the host has findings."""
+SAMPLE_S, SAMPLE_PER_NODE_S = 600.0, 2.0
+"""Seconds between requests for other nodes' Service addresses. Large clusters limit these broadcasts."""
 _DELIVERY_S = 20.0
 """Seconds for which periodic rounds keep new probe results, so that the client who asked receives them."""
 _PROBE_FIELDS = ProbeResult._fields[: ProbeResult._fields.index("device")]
@@ -91,6 +94,7 @@ class HostInspector:
         self._announcer = announcer
         self._nftables = Nftables()
         self._forwarding = ForwardWatch()
+        self._flushes = FlushWatch()
         sources = Sources()
         self._client = RoutesClient(config.socket)
         self._prober = Prober(self._client, sources)
@@ -102,6 +106,7 @@ class HostInspector:
         self._has_tunnel = False
         self._duplicates: Sequence[Duplicate] = ()
         self._unanswered: Sequence[Report] = ()
+        self._sampled_at = time.monotonic() - random.uniform(0, SAMPLE_S / 2)
         self._results: Sequence[ProbeResult] = ()
         self._probed_at = -math.inf
         self.routed: AppliedRouting | None = None
@@ -190,10 +195,12 @@ class HostInspector:
         reports = [*diagnose(facts), *self._others()]
         may_drop = any(report.event == "firewall-drops-pods" for report in reports)
         reports += self._forwarding.findings(routed.prefixes if may_drop else ())
-        reports += flushed_findings({used.version for used in (*routed.prefixes, *facts.announced)})
+        reports += self._flushes.findings({used.version for used in (*routed.prefixes, *facts.announced)})
         reports += local_policy_findings({used.version for used in (*routed.prefixes, *choices)})
         reports += cilium_findings(held, links)
-        if force_reload or self._unanswered:
+        due_at = self._sampled_at + max(SAMPLE_S, SAMPLE_PER_NODE_S * len(view.nodes))
+        if force_reload or self._unanswered or (self._config.monitor_paths and time.monotonic() >= due_at):
+            self._sampled_at = time.monotonic()
             self._unanswered = unanswered_findings(announcer.choices, announcer.watched(), links)
         reports += self._unanswered
         if self._config.pod_network:

@@ -15,12 +15,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
+from weaveipam.core.protocol.fitness import EBPF_DEVICES
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.addresses import read_own_addresses
 from weaveipam.routing.kernel.iptables import IptablesError, in_use
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.kernel.proxy_rules import has_rules, read_detector
+from weaveipam.routing.kernel.nftables_rules import nftables_chain
+from weaveipam.routing.kernel.proxy_rules import TABLE, has_rules, read_detector
 from weaveipam.routing.model import POD_DEVICES, Address, Prefix, View
 from weaveipam.routing.pods.pod_links import pod_device, read_parts
 
@@ -51,21 +53,36 @@ def _is_recognized(prefix: Prefix, detector: Prefix) -> bool:
     return detector[0] in prefix and all(pod in detector for pod in _local_pods() if pod in prefix)
 
 
-def flushed_findings(versions: Iterable[int]) -> Iterator[Report]:
+class FlushWatch:
     """
-    Yields a finding if the `nat` table of one of these IP versions was flushed while kube-proxy was running.
+    Detects that kube-proxy's rules were flushed while it was running.
 
-    kube-proxy notices only that its chains were deleted, so it does not restore the rules of an emptied chain
-    until its next full synchronization.
+    kube-proxy soon restores deleted iptables chains, but neither emptied ones nor its nftables table.
     """
-    if any(has_rules(version) is False and _has_chain(version) for version in versions) and is_running():
-        why = (
-            "kube-proxy's rules are missing from the nat table, as after iptables -t nat -F, so neither pods "
-            "nor outside clients reach Services through this node. kube-proxy can take an hour to notice. "
-            "Restart it on this node. With kubeadm: kubectl -n kube-system rollout restart daemonset "
-            "kube-proxy. With K3s or RKE2, restart the node's service"
-        )
-        yield Report.warning("kube-proxy-rules-flushed", why=why)
+
+    def __init__(self) -> None:
+        self._had_table: set[int] = set()
+
+    def findings(self, versions: Iterable[int]) -> Iterator[Report]:
+        """Yields a finding if the rules of one of these IP versions are missing."""
+        if [*filter(self._is_flushed, versions)] and is_running():
+            why = (
+                "kube-proxy's rules are missing, as after iptables -t nat -F or nft flush ruleset, so "
+                "neither pods nor outside clients reach Services through this node. kube-proxy can take an "
+                "hour to notice. Restart it on this node. With kubeadm: kubectl -n kube-system rollout "
+                "restart daemonset kube-proxy. With K3s or RKE2, restart the node's service"
+            )
+            yield Report.warning("kube-proxy-rules-flushed", why=why)
+
+    def _is_flushed(self, version: int) -> bool:
+        with suppress(OSError):
+            if nftables_chain(version, TABLE, "services"):
+                self._had_table.add(version)
+        if has_rules(version) is not False:
+            return False
+        if version in self._had_table:
+            return EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex())
+        return _has_chain(version)
 
 
 def _has_chain(version: int) -> bool:

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from weaveipam.client.responses import Announcement, CalicoDetection
 from weaveipam.core.protocol.findings import Problem
-from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, IPVS, KUBE_PROXY, PROXY_RULES
+from weaveipam.core.protocol.fitness import ADDRESS_FILTERED, API, EBPF_DEVICES, IPVS, KUBE_PROXY, PROXY_RULES
 from weaveipam.core.protocol.messages.profiles import CONTENT_BYTES_MAX
 from weaveipam.core.protocol.node_profile import Address, NodeProfile, decode_profile, encode_profile
 from weaveipam.core.protocol.requests.status import MemberList, ServicePools
@@ -211,8 +211,8 @@ class ElectionState:
         if proxy.name != KUBE_PROXY:
             known = {name: has for name, has in known.items() if name not in PROXY_RULES.values()}
         expected = {name for name in known if name in presence.elsewhere}
-        # Cilium can serve kube-proxy's health port after it has replaced kube-proxy.
-        if proxy.is_healthy and all(link.name != "cilium_host" for link in own.links):
+        # An eBPF proxy can serve kube-proxy's health port after it has replaced kube-proxy.
+        if proxy.is_healthy and EBPF_DEVICES.isdisjoint(link.name for link in own.links):
             expected.update(PROXY_RULES.values())
         # A node ignores ARP from an address that it has itself, and with IPVS, it has all of them.
         ignored = ADDRESS_FILTERED if IPVS in presence.elsewhere else None

@@ -276,7 +276,7 @@ spec:
             (
             weaveipam_network_findings{kind=~"packets-lost|large-packets-lost|pod-cut-off"}
             or weaveipam_network_findings{kind=~"kube-proxy-rules-flushed|forwarding-off|masquerade-missing"}
-            or weaveipam_network_findings{kind=~"service-address-conflict|node-address-duplicate"}
+            or weaveipam_network_findings{kind="service-address-conflict"}
             )
             and weaveipam_network_findings offset 30s
             )

@@ -13,6 +13,7 @@ from weaveipam.controller.machine_claims.cluster_api import GROUP, AddressPool, 
 from weaveipam.controller.machine_claims.contract import MOVED, PoolKey
 from weaveipam.controller.machine_claims.metal3 import Metal3Claims
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools, UsedAddress
+from weaveipam.controller.machine_claims.refusals import in_use_failure
 from weaveipam.kube.workqueue import Topic
 
 FORM = AddressPool("InClusterIPPool")
@@ -182,6 +183,7 @@ def test_overlapping_pools_skip_preallocations() -> None:
     preallocate(own, host=ip)
     later = recording.pool("later", "10.0.0.5")
     assert (None, None, 1) == (pools.next(earlier), pools.next(later), later.counts().shared)
+    assert "10.0.0.5 is in the preAllocations of" in in_use_failure(later, ip).message
     preallocate(later, host=ip)
     assert not any(pool.is_held_against(claim("host"), ip) for pool in (own, later))
     pools.withhold(earlier, claim("moved"), ip, is_proven=False)

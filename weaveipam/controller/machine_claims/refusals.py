@@ -100,9 +100,11 @@ def exhausted_failure(pool: ClaimPool) -> ClaimFailure:
 
 def in_use_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Returns the failure for a claim that needs a specific address that is in use."""
-    users = [other for other in pool.used_by_neighbours if ip in (*other.ips(), *other.kept_from(pool))]
+    users = [other for other in pool.used_by_neighbours if ip in other.ips()]
     through = f" through {_format_pools(users)}" if users else ""
     state = _withheld_message(pool, ip) if ip in pool.recorded else f"{ip} is in use{through}"
+    if not users and (keepers := [other for other in pool.neighbours if ip in other.kept_from(pool)]):
+        state = f"{ip} is in the preAllocations of {_format_pools(keepers)}"
     message = f"{state}. The claim gets it as soon as it is free"
     # Also wait for the pool's topic, because the pool may later preallocate another address for the claim.
     return ClaimFailure(ClaimProblem.IN_USE, message, [pool.topic_of(ip), pool.topic])

@@ -202,7 +202,6 @@ def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: P
         assert "10.20.0.100" == address
         assert "10.20.0.100-10.20.0.199" in table
         assert before == addresses()
-        kubectl("apply", "-k", "deploy/claims-webhook")
         operator.run("Uninstall")
         assert "weaveipam" not in kubectl(
             "get", f"{INSTALLED},validatingwebhookconfigurations", "-A", "-o", "name"

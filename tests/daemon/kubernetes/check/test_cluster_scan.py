@@ -262,6 +262,7 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
     """A failover is no problem, and the time of an outage starts again after it has ended."""
     entry: Any = {"address": "192.0.2.9", "services": ["default/web"], "why": "no node has the labels a=b"}
+    entry["reason"] = "NoNode"
     timer = OutageTimer()
     for now, entries in enumerate(([entry], [], [entry], [entry])):
         timer.update(entries, now)

@@ -152,14 +152,13 @@ async def test_a_server_that_fails_gets_few_requests() -> None:
     """Requests to a failing API server back off, or the nodes of a large cluster would keep it overloaded."""
     asked_at: list[float] = []
 
-    async def fail(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if b"/namespaces/shop/pods/web " in await reader.readuntil(b"\r\n\r\n"):
+    async def fail(request: web.BaseRequest) -> web.Response:
+        if request.path == PODS.path("shop", "web"):
             asked_at.append(time.monotonic())
-        writer.write(b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-        writer.close()
+        return web.Response(status=500)
 
-    async with await asyncio.start_server(fail, "127.0.0.1", 0) as server:
-        access = Access(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+    async with RawTestServer(fail, host="127.0.0.1") as server:
+        access = Access(f"http://127.0.0.1:{server.port}")
         async with following(access, []) as directory, asyncio.TaskGroup() as group:
             finding = group.create_task(directory.find("shop", "web", "1"))
             await async_wait_until(lambda: len(asked_at) >= 4)

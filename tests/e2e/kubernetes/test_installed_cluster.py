@@ -77,8 +77,8 @@ def test_files_stay_on_the_workstation(user: User) -> None:
 
 
 def test_a_file_over_the_limit_is_refused_promptly(user: User) -> None:
-    """The plugin does not hang on the input that the command has left unread."""
-    (user.checkout / "large.yaml").write_text("#" * (8 << 20))
+    """The container's memory limits the size, and the plugin does not hang on the unread input."""
+    (user.checkout / "large.yaml").write_text("#" * (16 << 20))
 
     output = user.run("timeout 50 kubectl weaveipam import metallb - < large.yaml 2>&1 || echo status $?")
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from collections import Counter
 
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from ring.address import Family, Range
 from ring.ring import Peer
+from support.alerts import needs_promtool
 from weaveipam.core.protocol.requests import Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, Quorum
 from weaveipam.core.protocol.requests.pools import PoolList, PoolUse
@@ -201,7 +200,7 @@ async def test_names_follow_the_conventions() -> None:
         assert not name.endswith("_count"), name
 
 
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
+@needs_promtool
 async def test_promtool_has_nothing_to_say() -> None:
     """`promtool`, the Prometheus linter, finds no problems in the metrics."""
     text = await _Daemon().metrics.exposition()

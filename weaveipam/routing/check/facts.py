@@ -12,13 +12,12 @@ from pathlib import Path
 
 from ring.address import Family
 from weaveipam.config.routes import RoutesConfig
-from weaveipam.core.protocol.fitness import EBPF_DEVICES
 from weaveipam.routing.check.diagnosis import FAR_CLIENTS, NODES_MAX, Facts, PathToAddress, ServicePort
 from weaveipam.routing.check.foreign_routes import find_hiding_routes
 from weaveipam.routing.kernel.addresses import AddressEntry, read_addresses
 from weaveipam.routing.kernel.links import read_link
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.kernel.proxy_rules import has_rules, read_detector
+from weaveipam.routing.kernel.proxy_rules import has_ebpf_device, has_rules, read_detector
 from weaveipam.routing.kernel.routes import RouteLookup, look_up, next_hops
 from weaveipam.routing.kernel.sysctls import device_sysctl, read_sysctl
 from weaveipam.routing.model import IPVS_DEVICE, Address, Device, Prefix, View
@@ -119,7 +118,7 @@ def _add_forwarding(facts: Facts, to_pods: set[str], choices: Mapping[Address, C
 
 def _other_pod_networks(versions: Iterable[int]) -> dict[int, list[Prefix]]:
     """Returns `Facts.other_pods`, for those of the IP versions in which kube-proxy handles the clients."""
-    if not EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex()):
+    if has_ebpf_device():
         return {}
     detectors = {version: read_detector(version) for version in versions if has_rules(version)}
     return {version: [it] if isinstance(it, Prefix) else [] for version, it in detectors.items()}

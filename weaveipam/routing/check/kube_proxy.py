@@ -15,14 +15,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from weaveipam.config.cluster_facts import HEALTH_PORT, how_to_configure_proxy
-from weaveipam.core.protocol.fitness import EBPF_DEVICES
 from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.addresses import read_own_addresses
 from weaveipam.routing.kernel.iptables import IptablesError, in_use
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.nftables_rules import nftables_chain
-from weaveipam.routing.kernel.proxy_rules import TABLE, has_rules, read_detector
+from weaveipam.routing.kernel.proxy_rules import TABLE, has_ebpf_device, has_rules, read_detector
 from weaveipam.routing.model import POD_DEVICES, Address, Prefix, View
 from weaveipam.routing.pods.pod_links import pod_device, read_parts
 
@@ -78,10 +77,11 @@ class FlushWatch:
         with suppress(OSError):
             if nftables_chain(version, TABLE, "services"):
                 self._had_table.add(version)
+                return False
         if has_rules(version) is not False:
             return False
         if version in self._had_table:
-            return EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex())
+            return not has_ebpf_device()
         return _has_chain(version)
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import ip_network
 from typing import TypeAlias
 
+from weaveipam.core.protocol.fitness import EBPF_DEVICES
 from weaveipam.routing.kernel.iptables import IptablesError, in_use, legacy_tables
 from weaveipam.routing.kernel.iptables_rules import iptables_chain, list_table
 from weaveipam.routing.kernel.links import name_of
@@ -34,6 +36,11 @@ def has_rules(version: int) -> bool | None:
     except (IptablesError, OSError):
         return None
     return _calls_proxy(tables[0].rules("PREROUTING")) if tables and tables[0].policies else None
+
+
+def has_ebpf_device() -> bool:
+    """Returns whether the host runs a pod network that can bypass kube-proxy."""
+    return not EBPF_DEVICES.isdisjoint(name for _, name in socket.if_nameindex())
 
 
 def _calls_proxy(rules: Iterable[Rule]) -> bool:

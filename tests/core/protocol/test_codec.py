@@ -751,7 +751,7 @@ class TestVersions:
     def test_new_fields_are_last(self) -> None:
         """New fields come last, because the tables can only omit trailing fields with defaults."""
         for since in ({"Grown.perhaps": 2}, {"Grown.many": 2, "Grown.perhaps": 2, "Grown.late": 2}):
-            with pytest.raises(AssertionError, match="new fields must be last"):
+            with pytest.raises(AssertionError, match=r"Grown: .* must be last"):
                 codec.Wire(codec.Schema(2, {100: Grown}, since))
 
     def test_the_marks_of_versions_are_correct(self) -> None:

@@ -411,7 +411,10 @@ def codec_of(cls: type, style: Style = FULL) -> Codec:
     required = len(names) - len(defaults)
     encoded_names = [name for name in names if f"{cls.__name__}.{name}" not in style.omitted]
     omits_only_optional_tail = required <= len(encoded_names) and encoded_names == names[: len(encoded_names)]
-    assert omits_only_optional_tail, f"{cls.__name__}: new fields must be last"
+    assert omits_only_optional_tail, (
+        f"{cls.__name__}: this encoding omits {[name for name in names if name not in encoded_names]}, so "
+        "those fields must be last and have defaults. Store a new pool setting in a label instead"
+    )
     parts = [_codec(hints[name], f"{cls.__name__}.{name}", style) for name in encoded_names]
     codec = _array(cls, parts, required, cls.__name__, encoded_names)
     if style.omits_defaults and required < len(encoded_names):

@@ -1,7 +1,8 @@
 """
 All kinds of findings, with the area, the severity and the alert of each.
 
-To add a kind, list it here, describe it in tools/finding_meanings.toml, and run `make generate`.
+To add a kind, list it here, describe it in tools/finding_meanings.toml, and run `make generate`. Report
+it as a `Problem` from a source of `weaveipam.daemon.check.findings`.
 """
 
 from __future__ import annotations

@@ -97,7 +97,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: controller
-          image: weaveipam:0.8.0
+          image: weaveipam:0.9.0
           args:
             - controller
             - --only-claims
@@ -140,7 +140,7 @@ spec:
               mountPath: /run/weaveipam
         # This daemon is private to the pod, and has no peers.
         - name: daemon
-          image: weaveipam:0.8.0
+          image: weaveipam:0.9.0
           args:
             - agent
             - --name=$(POD_NAME)

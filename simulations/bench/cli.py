@@ -201,7 +201,7 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
     done = set() if again else {run.key for run in results}
     status = _run_jobs([fleet_runs(chosen, sizes, _print_progress, done)], results)
     tables = [*scale_tables([*results])]
-    out.write_text(scale_page(tables, {run.commit for run in results}))
+    out.write_text(scale_page(tables, results))
     _print_tables(tables)
     sys.exit(status)
 

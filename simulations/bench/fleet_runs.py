@@ -24,6 +24,7 @@ from simulations.scale.measures import Measurement
 from simulations.scale.policies import POLICIES
 from simulations.simulator.world.timeline import Timeline
 from simulations.sources import commit
+from weaveipam import __version__
 
 CHECK_EVERY_S = 0.01
 """Virtual seconds between checks of the wall clock."""
@@ -66,7 +67,7 @@ def fleet_runs(
                 began = time.monotonic()
                 readings = _run_forked(measurement, cached[1], seed)
                 wall_s = time.monotonic() - began
-                yield FleetRun(measurement.name, nodes, seed, commit(), wall_s, readings)
+                yield FleetRun(measurement.name, nodes, seed, commit(), wall_s, readings, __version__)
                 run = f"{seed + 1} of {measurement.seeds_count(nodes)}"
                 progress(f"{measurement.name}, {nodes} nodes, {run}: {wall_s:.1f} s")
 

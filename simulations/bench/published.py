@@ -7,10 +7,10 @@ stored results by table title and row text, so those strings must match what the
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable, Sequence
 
 from simulations.bench.page import Cell, Excerpt, Page
-from simulations.bench.results import BenchmarkRun, Table
+from simulations.bench.results import BenchmarkRun, FleetRun, Table
 
 # The titles of the stored tables that several entries below refer to.
 _POD_NETWORK, _ONE_CALLER, _MASS_START, _STALLS = "The whole chain", "One caller", "Pods at once", "Meanwhile"
@@ -371,7 +371,7 @@ It can also measure larger clusters, network partitions and false failure detect
 
 
 def benchmarks_page(runs: Sequence[BenchmarkRun]) -> str:
-    """Returns the benchmarks page, which states the date, commit and machine of each table."""
+    """Returns the benchmarks page, which states the release, commit, machine and date of each table."""
     machines = [*dict.fromkeys(run.machine for run in runs)]
     origins = {
         table.title: _origin(run, machines.index(run.machine) + 1) for run in runs for table in run.tables
@@ -386,17 +386,18 @@ def _origin(run: BenchmarkRun, machine_number: int) -> str:
     options = f"--only {display_names.get(run.name, run.name)}"
     if run.share != 1:
         options += f" --share {run.share:g}"
-    commit = f", commit {run.commit}" if run.commit else ""
-    return f"Machine {machine_number}, {run.date}{commit}, `{options}`."
+    return f"{_describe_code(run)}, machine {machine_number}, {run.date}, `{options}`."
 
 
-def scale_page(tables: Sequence[Table], commits: Collection[str]) -> str:
-    """Returns the scale page, which states the commits at which the runs were measured."""
-    commit_list = ", ".join(sorted(filter(None, commits)))
-    if not commit_list:
-        return SCALE_PAGE.write(tables, {})
+def _describe_code(run: BenchmarkRun | FleetRun) -> str:
+    """Returns the release and the commit that a run measured, as far as they are known."""
+    return " ".join(filter(None, ["weaveipam", run.release, run.commit and f"(commit {run.commit})"]))
+
+
+def scale_page(tables: Sequence[Table], runs: Iterable[FleetRun]) -> str:
+    """Returns the scale page, which states the releases and commits that the runs measured."""
     origin = (
-        f"Measured at commit {commit_list}, so the figures do not reflect later changes to the protocols."
-        " They do not depend on the machine, because time is simulated."
+        f"Measured with {' and '.join(sorted(set(map(_describe_code, runs))))}."
+        " The figures do not depend on the machine, because time is simulated."
     )
     return SCALE_PAGE.write(tables, {table.title: origin for table in tables})

@@ -83,6 +83,8 @@ class BenchmarkRun:
     share: float
     """The fraction of the full workload that was run. See `Bench.share`."""
     tables: Sequence[Table] = field(default_factory=tuple)
+    release: str = ""
+    """The version of weaveipam at `commit`. Older files lack it."""
 
     LIST: ClassVar[str] = "parts"
     """The JSON key under which the file lists these entries."""
@@ -123,6 +125,8 @@ class FleetRun:
     """
     The measured values by name. Each is a number, a list of samples, or None if the event never happened.
     """
+    release: str = ""
+    """The version of weaveipam at `commit`. Older files lack it."""
 
     LIST: ClassVar[str] = "runs"
     """The JSON key under which the file lists these entries."""

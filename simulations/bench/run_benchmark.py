@@ -16,6 +16,7 @@ from simulations.bench.results import BenchmarkRun
 from simulations.sources import commit
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.processes import DaemonError
+from weaveipam import __version__
 
 
 def run_benchmark(
@@ -54,4 +55,5 @@ def run_benchmark(
         pace_s=calibration_s,
         share=share,
         tables=tables,
+        release=__version__,
     )

@@ -32,6 +32,7 @@ def _run_of(add_s: float, pace_s: float = 0.01) -> BenchmarkRun:
         pace_s=pace_s,
         share=1.0,
         tables=[table],
+        release="1.2.3",
     )
 
 

@@ -26,7 +26,7 @@ def test_the_benchmarks_are_those_of_their_file() -> None:
 def test_the_scale_page_is_that_of_its_file() -> None:
     """The scale page matches its results file, and is a single table with all expected rows."""
     runs = [*Results(PAGE.with_name("scale.json"), FleetRun)]
-    text = scale_page([*scale_tables(runs)], {run.commit for run in runs})
+    text = scale_page([*scale_tables(runs)], runs)
     (excerpt,) = SCALE_PAGE.excerpts
 
     assert text == PAGE.with_name("scale.md").read_text()
@@ -34,14 +34,14 @@ def test_the_scale_page_is_that_of_its_file() -> None:
 
 
 def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> None:
-    """The commit, the machine and the options that repeat the measurement follow the table."""
+    """The release, the commit, the machine and the options that repeat the measurement follow the table."""
     rows = [Row(text="resident memory", unit="B", values=[1])]
     table = Table(title="A daemon starts", text="A probe every 2 ms.", columns=[3], rows=rows)
 
     page = benchmarks_page([replace(taken, name="rushing", share=0.1, tables=[table])])
 
     assert page.endswith(
-        "|\n\nMachine 1, 2026-01-02, commit abcdef, `--only mass-start --share 0.1`.\n"
+        "|\n\nweaveipam 1.2.3 (commit abcdef), machine 1, 2026-01-02, `--only mass-start --share 0.1`.\n"
         "\n## Machines\n\n1. a machine\n"
     )
 

@@ -113,7 +113,7 @@ coverage: $(VENV)/dev $(VENV)/installed ## report the lines and branches that no
 	exit $$status
 
 kubernetes: $(KUBERNETES)/bin/containerd $(TOOLS) ## install Kubernetes, containerd, dockerd, Helm
-kubernetes: $(KUBERNETES)/bin/dockerd-testing
+kubernetes: $(KUBERNETES)/bin/runc-testing/runc
 
 netbox: $(NETBOX)/installed $(VENV)/installed ## install NetBox for its nightly tests
 	@echo "Starting NetBox. The first start migrates its database, which takes about ten minutes."
@@ -336,9 +336,9 @@ $(KUBERNETES)/bin/containerd: | $(KUBERNETES)/installed $(VENV)/installed
 	@echo "Installing containerd 2 and the standard CNI plugins from Debian testing into $(@D): 160 MB on disk"
 	$(BIN)/python -m simulations.testbeds.kubernetes.runtime $(@D) || true
 
-$(KUBERNETES)/bin/dockerd-testing: | $(KUBERNETES)/installed $(VENV)/installed
-	@echo "Installing dockerd from Debian testing into $(@D)"
-	$(BIN)/python -m simulations.testbeds.docker $(@D) || true
+$(KUBERNETES)/bin/runc-testing/runc: | $(KUBERNETES)/installed $(VENV)/installed
+	@echo "Installing dockerd and runc from Debian testing into $(KUBERNETES)/bin"
+	$(BIN)/python -m simulations.testbeds.docker $(KUBERNETES)/bin || true
 
 # --- NetBox for tests --------------------------------------------------------------------------
 

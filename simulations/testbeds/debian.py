@@ -20,6 +20,8 @@ from pathlib import Path
 
 RELEASE = "trixie"
 """The release that the test beds install."""
+TESTING = "testing"
+"""The suite that provides current versions of containerd, dockerd and runc."""
 
 _EXCLUDED_DIRECTORIES = ("doc", "info", "locale", "man")
 """The directories under /usr/share that a slim image keeps empty, except for `copyright` files."""
@@ -97,6 +99,37 @@ def unpack(
         root.mkdir(parents=True, exist_ok=True)
         for archive in folder.glob("*.deb"):
             _run(["dpkg-deb", "--extract", archive.name, str(root.absolute())], folder)
+
+
+def require_runnable(path: Path) -> None:
+    """Raises OSError unless a binary prints its version, for example because it needs a newer C library."""
+    result = subprocess.run([path, "-v"], check=False, capture_output=True, text=True)
+    if result.returncode != 0:
+        raise OSError(f"{path.name} does not run on this machine: {result.stderr.strip()}")
+
+
+def install_with_libraries(suite: str, package: str, binary: str, directory: Path) -> None:
+    """
+    Copies a binary of a package, such as `usr/bin/runc`, to a directory, with the suite's shared libraries.
+
+    The binary then runs even if this machine's C library is too old for it, unless the directory is moved.
+
+    Raises:
+        OSError: the download failed, or the binary does not run on this machine.
+    """
+    with tempfile.TemporaryDirectory() as folder:
+        root, libraries = Path(folder), directory.absolute() / "lib"
+        unpack(suite, [package, "patchelf"], root, with_dependencies=True)
+        source = next(root.glob("usr/lib/*/ld-linux*"))
+        shutil.rmtree(libraries, ignore_errors=True)
+        shutil.copytree(source.parent, libraries, symlinks=True, ignore=shutil.ignore_patterns("gconv"))
+        # A script that calls the loader would not work for a program that executes /proc/self/exe.
+        loader = str(libraries / source.name)
+        patchelf = [loader, "--library-path", str(libraries), "usr/bin/patchelf"]
+        _run([*patchelf, "--set-interpreter", loader, binary], root)
+        _run([*patchelf, "--force-rpath", "--set-rpath", str(libraries), binary], root)
+        require_runnable(root / binary)
+        shutil.copy(root / binary, directory)
 
 
 def proxy_variables() -> dict[str, str]:

@@ -41,6 +41,8 @@ PROGRAMS = {"dockerd": "docker.io", "busybox": "busybox-static", "containerd": "
 """The binaries that a host requires, each mapped to its Debian package."""
 NEW_DOCKERD = "dockerd-testing"
 """The file name under which `install` saves the dockerd from Debian testing."""
+_NEW_RUNC = Path("runc-testing", "runc")
+"""The runc for `NEW_DOCKERD`, relative to its directory. The subdirectory hides it from other runtimes."""
 
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 """
@@ -84,18 +86,29 @@ def why_no_docker() -> str | None:
 
 def install(directory: Path) -> None:
     """
-    Downloads the dockerd from Debian testing (30 MB), and saves it in a directory as `NEW_DOCKERD`.
+    Downloads dockerd and runc from Debian testing (40 MB), and saves them in a directory.
+
+    The two must match, because Docker 29 requests a time namespace, which runc 1.1 rejects.
 
     Raises:
-        OSError: the download failed, or the binary does not run on this machine.
+        OSError: the download failed, or a binary does not run on this machine.
     """
     with tempfile.TemporaryDirectory() as folder:
-        debian.unpack("testing", ["docker.io"], Path(folder))
+        debian.unpack(debian.TESTING, ["docker.io"], Path(folder))
         path = Path(folder, "usr", "sbin", DOCKERD)
-        result = subprocess.run([path, "--version"], check=False, capture_output=True, text=True)
-        if result.returncode != 0:
-            raise OSError(f"it does not run on this machine: {result.stderr.strip()}")
+        debian.require_runnable(path)
         shutil.copy(path, directory / NEW_DOCKERD)
+    debian.install_with_libraries(debian.TESTING, "runc", "usr/bin/runc", directory / _NEW_RUNC.parent)
+
+
+def find_runc(dockerd: str) -> str | None:
+    """Returns the path of the runc for `DOCKERD` or `NEW_DOCKERD`, or None if either binary is missing."""
+    path = find(dockerd)
+    if path is None:
+        return None
+    if dockerd == NEW_DOCKERD:
+        return shutil.which(Path(path).parent / _NEW_RUNC)
+    return find("runc")
 
 
 class DriverProcess(Closable):
@@ -179,7 +192,13 @@ class Engine(Closable):
         """Starts containerd and dockerd unless they are running, and waits until dockerd responds."""
         config, runtime = self.directory / "containerd.toml", self.directory / "run" / "containerd.sock"
         config.write_text(_CONTAINERD_CONFIG)
-        self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
+        runc, containerd = find_runc(self.dockerd), program(CONTAINERD)
+        assert runc is not None, f"there is no runc for {self.dockerd}"
+        env = [program("env")]
+        if self.dockerd == NEW_DOCKERD:
+            # runc and containerd's shim are looked up on PATH, where the machine has older ones.
+            env.append(f"PATH={Path(runc).parent}:{Path(containerd).parent}:{os.environ['PATH']}")
+        self._launch(CONTAINERD, [*env, containerd, f"--config={config}", f"--address={runtime}"])
         # Wait for containerd, as systemd does. If dockerd starts first, it reports its old containers as
         # running, but without their networks.
         _wait(lambda: _is_listening(runtime), "no response from containerd", self._log)
@@ -192,7 +211,7 @@ class Engine(Closable):
         command += [f"--storage-driver={storage}", "--bridge=none", "--iptables=false", "--ip-forward=false"]
         command += ["--exec-opt=native.cgroupdriver=cgroupfs", f"--containerd={runtime}"]
         # Docker 29 rejects older clients by default.
-        self._launch(DOCKERD, [program("env"), "DOCKER_MIN_API_VERSION=1.24", *command, "--ip6tables=false"])
+        self._launch(DOCKERD, [*env, "DOCKER_MIN_API_VERSION=1.24", *command, "--ip6tables=false"])
         _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no response from dockerd", self._log)
 
     def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:

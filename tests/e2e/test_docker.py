@@ -8,6 +8,7 @@ import shlex
 import shutil
 import signal
 import socket
+import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
@@ -22,13 +23,13 @@ from simulations.testbeds.docker import (
     NEW_DOCKERD,
     DockerError,
     DockerHost,
+    find_runc,
     why_no_docker,
 )
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.namespaces import HOST_BRIDGE, Lab, why_unavailable
 from simulations.testbeds.hosts.processes import WEAVEIPAM, http_request
-from simulations.testbeds.kubernetes.programs import find
 from support.patience import PATIENCE_S
 
 WHY_NOT = why_unavailable() or why_no_docker()
@@ -56,8 +57,8 @@ def lab() -> Iterator[Lab]:
 @pytest.fixture(params=[DOCKERD, NEW_DOCKERD])
 def dockerd(request: pytest.FixtureRequest) -> str:
     """The machine's dockerd, and that of Debian's testing."""
-    if find(request.param) is None:
-        pytest.skip("needs the dockerd of Debian's testing: make kubernetes")
+    if find_runc(request.param) is None:
+        pytest.skip("needs dockerd and runc from Debian testing: make kubernetes")
     return str(request.param)
 
 
@@ -228,6 +229,25 @@ def test_a_running_container_keeps_its_address(build: Build) -> None:
     assert allocated(host) == [address]
     host.docker("rm -f web")
     wait_equal(host)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dockerd", [NEW_DOCKERD], indirect=True)
+def test_the_new_dockerd_uses_the_runc_of_its_suite(build: Build, dockerd: str) -> None:
+    """Both dockerd and the shim of a container find the downloaded runc, instead of the machine's."""
+    (host,) = build("a")
+    runc = str(find_runc(dockerd))
+    version = subprocess.check_output([runc, "--version"], text=True).split()[2]
+
+    host.docker(f"run -d --name web --network none {IMAGE}")
+
+    assert version in host.docker("version").split()
+    pid = host.docker("inspect --format {{.State.Pid}} web")
+    shim = host.run(["awk", "/^PPid/ { print $2 }", f"/proc/{pid}/status"])
+    environ = dict(
+        entry.partition("=")[::2] for entry in host.run(["cat", f"/proc/{shim}/environ"]).split("\0")
+    )
+    assert runc == shutil.which("runc", path=environ["PATH"])
 
 
 @pytest.mark.slow

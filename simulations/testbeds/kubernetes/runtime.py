@@ -24,7 +24,6 @@ from simulations.testbeds.kubernetes.programs import (
     program,
 )
 
-_SUITE = "testing"
 _PACKAGES = ("containerd", "containernetworking-plugins")
 
 
@@ -51,14 +50,11 @@ def install(directory: Path) -> None:
     """
     with tempfile.TemporaryDirectory() as folder:
         root = Path(folder)
-        debian.unpack(_SUITE, _PACKAGES, root)
+        debian.unpack(debian.TESTING, _PACKAGES, root)
         programs = [root / "usr" / "bin" / name for name in RUNTIME_PROGRAMS]
         plugins = root / PLUGINS.relative_to("/")
         for path in (*programs, plugins / "loopback"):
-            # Test each binary first, because it may need a newer C library than this machine has.
-            result = subprocess.run([path, "-v"], check=False, capture_output=True, text=True)
-            if result.returncode != 0:
-                raise OSError(f"{path.name} does not run on this machine: {result.stderr.strip()}")
+            debian.require_runnable(path)
         shutil.copytree(plugins, directory / PLUGINS_IN_ASSETS, dirs_exist_ok=True)
         for path in programs:
             shutil.copy(path, directory)

@@ -29,14 +29,15 @@ def leased(number: int) -> Leased:
 
 
 KEPT = frozenset(map(leased, range(300)))
+RELEASED = tuple(map(leased, range(300, 600)))
 
 
 def fill(path: Path) -> Store:
-    """An open store with `KEPT`. Its free pages still contain released allocations."""
-    store, released = Store.open(path).store, tuple(map(leased, range(300, 600)))
+    """An open store with `KEPT`. Its free pages still contain `RELEASED`."""
+    store = Store.open(path).store
     store._connection.execute("PRAGMA secure_delete = OFF")  # the default depends on the build of SQLite
     store.write([Persist((ME, *map(leased, range(600))), (), Durability.HOST)])
-    store.write([Persist((), tuple(record.record_key for record in released), Durability.HOST)])
+    store.write([Persist((), tuple(record.record_key for record in RELEASED), Durability.HOST)])
     return store
 
 
@@ -52,12 +53,13 @@ def missing_after_opening(path: Path, content: bytes, *, may_return: bool = Fals
     """
     The number of lost allocations. Checks that the loss is reported, and that no released one returns.
 
-    With `may_return`, released allocations may return if a loss is reported.
+    With `may_return`, released allocations may return if a loss is reported, but only as they were stored.
     """
     path.write_bytes(content)
     opened = Store.open(path)
     opened.store.close()
     found = {record for record in opened.records if isinstance(record, Leased)}
+    assert found <= KEPT.union(RELEASED)
     assert found <= KEPT or (may_return and opened.damage and opened.damage.lost)
     assert (opened.set_aside is None) == (ME in opened.records)
     assert len(KEPT - found) <= ((opened.damage.lost or 0) if opened.damage else 0)

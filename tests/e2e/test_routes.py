@@ -239,7 +239,8 @@ def test_a_node_that_was_removed_by_mistake_comes_back(build: Build) -> None:
     """
     The pods of a wrongly removed node keep their addresses and become reachable again.
 
-    Other nodes own those addresses by then, and return them. Packets to a deleted pod do not loop.
+    Other nodes own those addresses by then, and return them. After that, the node does not forward packets
+    for a deleted pod. Before that, such packets can loop, which is harmless because the address is unused.
     """
     cluster = build(ONE_SEGMENT)
     pods = [cluster.add_pod(host) for host in "abcb"]

@@ -152,7 +152,7 @@ def test_the_command_and_the_values_fit_a_kubeadm_cluster(user: Operator) -> Non
     assert config_in(manifests)["routes"]["ignore_exclude_label"]
     assert "localhost:5000/weaveipam:10" in manifests
     assert "--kube-context test" in command
-    assert {"kubeadm", "iptables", "10.96.0.0/16,fd00:96::/112"} <= {*report.split()}
+    assert {"kubeadm", "10.96.0.0/16,fd00:96::/112"} <= {*report.split()}
 
 
 @needs_helm
@@ -197,7 +197,7 @@ CLUSTERS = {
     "rke2": (
         [server("rke2", "--cni none"), static_pod("kube-proxy", args=["--cluster-cidr=10.42.0.0/16"])],
         ("pod-network", 0),
-        ["ranges={10.42.0.0/16}", "distribution=rke2", "iptables"],
+        ["ranges={10.42.0.0/16}", "distribution=rke2", "kube-proxy:     default mode"],
     ),
     "talos": (
         [

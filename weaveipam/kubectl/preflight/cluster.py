@@ -220,7 +220,7 @@ class Cluster:
         if (flags := self._read_proxy_flags()) is None:
             return None
         return KubeProxy(
-            flags.get("proxy-mode") or "iptables",
+            flags.get("proxy-mode") or "default mode",  # planned to become nftables in Kubernetes 1.40
             parse_cidrs(flags.get("cluster-cidr", "")),
             flags.get("detect-local-mode") or "ClusterCIDR",
             is_true(flags.get("ipvs-strict-arp", "")),

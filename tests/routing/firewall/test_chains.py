@@ -343,6 +343,26 @@ def test_the_rules_for_services_expire(network: Network, address: str) -> None:
     assert EXPIRY_S > LIFETIME_S
 
 
+def test_established_connections_bypass_the_timer(network: Network) -> None:
+    """The timer starts without a packet, and established connections never reach its kernel-wide lock."""
+    one, key = network.one, ip_address("172.30.0.200")
+    timer = Path("/proc/thread-self/net/xt_recent/weaveipam-exit4")
+    keep(one, NEEDS._replace(services={key: [OPEN]}, moved={key + 1: key - 1}, unserved=[key + 2]))
+    with ExitStack() as stack:
+        server = stack.enter_context(within(network.pod, lambda: socket.create_server(("", OPEN.number))))
+        connect = partial(socket.create_connection, ("10.32.0.1", OPEN.number), PATIENCE_S)
+        client = stack.enter_context(within(network.two, connect))
+        accepted = stack.enter_context(server.accept()[0])
+
+        within(one, lambda: set_expiry(1))
+
+        assert within(one, timer.read_text)
+        within(one, lambda: timer.write_text("/"))  # clears the timer
+        client.sendall(b"!")
+        assert accepted.recv(1) == b"!"
+        assert not within(one, timer.read_text), "a packet has restarted the cleared timer"
+
+
 def test_all_chains_are_removed(network: Network) -> None:
     """After the removal, no table has any of our chains or rules."""
     keep(

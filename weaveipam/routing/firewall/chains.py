@@ -48,6 +48,8 @@ PARENTS: Mapping[str, tuple[str, str]] = {
     HOST_PORTS: ("nat", "CNI-HOSTPORT-DNAT"),
 }
 """The table and the parent chain of each of our chains. The parent jumps to our chain."""
+ESTABLISHED = "-m conntrack --ctstate ESTABLISHED,RELATED -j RETURN"
+"""A rule that lets the packets of established connections pass."""
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
 _LAST_HOP: Mapping[int, str] = {4: "-m ttl --ttl-lt 2", 6: "-m hl --hl-lt 2"}
@@ -123,7 +125,7 @@ def services_chain(version: int, services: ServicePorts) -> Chain | None:
     if not leaves:
         return None
     rules = [
-        "-m conntrack --ctstate ESTABLISHED,RELATED -j RETURN",
+        ESTABLISHED,
         "-m addrtype ! --dst-type LOCAL -j RETURN",
         "-i lo -j RETURN",
         f"-p {_ICMP[version]} -j RETURN",

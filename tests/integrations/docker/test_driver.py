@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
 import socket
 from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from socketserver import ThreadingUnixStreamServer
+from threading import Thread
 from typing import Any
 
 import pytest
@@ -79,6 +85,69 @@ def calls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Calls]:
         driver.start()
         yield Calls(daemon, driver)
         assert driver.stop() == 0  # `make coverage` does not count a process that is killed
+
+
+@contextmanager
+def serve_engine_api(run: Path, documents: dict[str, object]) -> Iterator[None]:
+    """Serves a document for each path on dockerd's socket, for releases that Debian does not package."""
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_GET(self) -> None:
+            body = json.dumps(documents[self.path.partition("?")[0]]).encode()
+            self.send_response_only(200)
+            self.send_header("Content-Type", "application/json")
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    with ThreadingUnixStreamServer(str(run / "docker.sock"), Handler) as server:
+        server.daemon_threads = True
+        (run / "docker.pid").touch()
+        Thread(target=server.serve_forever).start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("api_version", "driver", "gateway", "protected"),
+    [
+        ("1.51", "macvlan", "", ["10.6.0.1"]),
+        ("1.52", "macvlan", "", []),
+        ("1.52", "ipvlan", "", []),
+        ("1.52", "macvlan", "10.6.0.9", ["10.6.0.9"]),
+        ("1.52", "bridge", "", ["10.6.0.1"]),
+    ],
+)
+def test_only_a_gateway_that_exists_is_allocated(
+    tmp_path_factory: pytest.TempPathFactory,
+    api_version: str,
+    driver: str,
+    gateway: str,
+    protected: list[str],
+) -> None:
+    """A round allocates the implicit gateway of a network, unless Docker 29 has given that network none."""
+    config = {"Subnet": "10.6.0.0/24", "Gateway": gateway}
+    ipam = {"Driver": "weaveipam", "Options": {"pool": "bare"}, "Config": [config]}
+    network = {"Id": "1", "Name": "lan", "Driver": driver, "IPAM": ipam}
+    documents = {"/version": {"ApiVersion": api_version}, "/networks": [network], "/networks/1": network}
+    directory = tmp_path_factory.mktemp("d")
+    with (
+        lone_daemon(directory, *POOLS) as daemon,
+        serve_engine_api(directory, {**documents, "/containers/json": []}),
+        DriverProcess(daemon, directory) as process,
+    ):
+        daemon.ask(
+            "POST", "/v1/pools", {"name": "bare", "ranges": ["10.6.0.1-10.6.0.99"], "prefix_length": 24}
+        )
+        process.start()
+        process.wait_for("docker-checked")
+
+        assert not process.events("docker-unprotected")
+        assert protected == list(Calls(daemon, process).keys())
 
 
 @pytest.mark.essential("docker")

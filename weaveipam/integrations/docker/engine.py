@@ -26,6 +26,7 @@ At startup, dockerd accepts connections immediately, but responds only after it 
 """
 _KEEPALIVE_S = 86_400.0
 _BUILT_IN_DRIVERS = frozenset({"default", "null"})
+_DOCKER_29_API = 1, 52
 
 
 class Endpoint(NamedTuple):
@@ -54,6 +55,8 @@ class Network(NamedTuple):
     """The container name for each endpoint in the network."""
     is_template: bool
     """Whether the network was created with `--config-only`."""
+    has_implicit_gateway: bool
+    """Whether a subnet has a gateway even if dockerd shows none."""
 
 
 class Engine:
@@ -69,6 +72,7 @@ class Engine:
         self._pidfile = pidfile
         self._is_connected = False
         self._may_connect = False
+        self._version: Any = None
         hooks = aiohttp.TraceConfig()
         hooks.on_connection_create_start.append(self._before_connecting)
         connector = aiohttp.UnixConnector(str(socket), limit=1, keepalive_timeout=_KEEPALIVE_S)
@@ -90,7 +94,7 @@ class Engine:
             raise EngineError(f"there is no {self._pidfile}. If dockerd runs, set --docker-pidfile")
         self._may_connect = True
         try:
-            await self._get("/version", START_TIMEOUT_S)
+            self._version = await self._get("/version", START_TIMEOUT_S)
         finally:
             self._may_connect = False
         self._is_connected = True
@@ -111,7 +115,8 @@ class Engine:
                 for summary in await self._get("/networks")
                 if summary["IPAM"]["Driver"] not in _BUILT_IN_DRIVERS
             ]
-            return [_parse_network(document) for document in documents if document is not None]
+            api_version = tuple(map(int, self._version["ApiVersion"].split(".")))
+            return [_parse_network(document, api_version) for document in documents if document is not None]
         except (KeyError, TypeError, ValueError) as error:  # containers must still get addresses
             raise EngineError(f"cannot read dockerd's networks: {error!r}. Please {REPORT_BUG}") from None
 
@@ -167,7 +172,7 @@ class Engine:
             raise EngineError(f"{self._socket}: {why}. If dockerd runs, check --docker-socket") from None
 
 
-def _parse_network(document: Mapping[str, Any]) -> Network:
+def _parse_network(document: Mapping[str, Any], api_version: tuple[int, ...]) -> Network:
     ipam = document["IPAM"]
     configs = tuple(
         IpamConfig(
@@ -187,4 +192,5 @@ def _parse_network(document: Mapping[str, Any]) -> Network:
         if container.get(field)
     }
     options, is_template = ipam.get("Options") or {}, bool(document.get("ConfigOnly"))
-    return Network(document["Name"], ipam["Driver"], options, configs, endpoints, is_template)
+    is_implicit = api_version < _DOCKER_29_API or document["Driver"] not in {"macvlan", "ipvlan"}
+    return Network(document["Name"], ipam["Driver"], options, configs, endpoints, is_template, is_implicit)

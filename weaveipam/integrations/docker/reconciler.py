@@ -175,7 +175,10 @@ class Reconciler:
         for config in network.configs:
             try:
                 pool, subnet = choose(pools, network.options, 0, config.subnet)
-                for address in (config.gateway or default_gateway(pool, subnet), *config.auxiliary):
+                gateway = config.gateway
+                if gateway is None and network.has_implicit_gateway:
+                    gateway = default_gateway(pool, subnet)
+                for address in filter(None, (gateway, *config.auxiliary)):
                     await self._gateways.protect_address(pool, address)
             except CallError as error:
                 problems.append(str(error))

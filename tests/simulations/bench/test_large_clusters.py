@@ -35,8 +35,9 @@ def test_real_nodes_follow_the_mock_members(
     assert {tuple(table.columns) for table in tables} == {("30 nodes, 60 Services",)}
     assert {title for title, _ in published} == titles
     assert published <= values.keys()
-    # A single cost can be zero, because the idle CPU time that is subtracted from it varies.
-    assert any(value for (title, _), value in values.items() if title == large_clusters.COSTS)
+    # Cheap changes can be below the noise. This one runs iptables, and takes about 70 ms, whereas the idle
+    # CPU time that is subtracted is about 1 ms.
+    assert 0.005 < (values[large_clusters.COSTS, "routes: a new Service"] or 0) < 1.0
 
 
 @pytest.mark.sources

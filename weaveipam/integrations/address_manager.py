@@ -61,9 +61,6 @@ class ExternalIpam(ABC):
     Every call is idempotent, has a timeout, and raises `ManagerError` if it fails.
     """
 
-    can_list: bool = False
-    """Whether `holders` is supported, which lets the controller catch up on missed releases."""
-
     @abstractmethod
     async def allocate(self, request: AddressRequest) -> Sequence[str]:
         """
@@ -83,7 +80,7 @@ class ExternalIpam(ABC):
         """Returns the pool's utilization."""
 
     async def holders(self) -> Mapping[str, Sequence[str]]:
-        """Returns this cluster's allocated addresses by Service, or an empty mapping unless `can_list`."""
+        """Returns this cluster's allocated addresses by Service, or an empty mapping if unsupported."""
         return {}
 
     @abstractmethod

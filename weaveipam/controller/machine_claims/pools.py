@@ -160,7 +160,6 @@ class ClaimPools:
         enqueue: Callable[[Claimant], None],
         wake: Callable[[Topic], None],
         usage_changed: Callable[[ClaimPool], None],
-        rng: random.Random | None = None,
     ) -> None:
         """
         Creates an empty set of pools.
@@ -170,7 +169,6 @@ class ClaimPools:
             enqueue: Adds a claim to the work queue.
             wake: Called with the topic of each change.
             usage_changed: Called with each pool whose usage has changed.
-            rng: The random number generator for pools that allocate randomly.
         """
         self.all: dict[PoolKey, ClaimPool] = {}
         """All pools by key. A pool stays here after its object is deleted, because claims can refer to it."""
@@ -178,7 +176,7 @@ class ClaimPools:
         self.enqueue = enqueue
         self._wake = wake
         self._usage_changed = usage_changed
-        self._rng = rng or random.Random()
+        self._rng = random.Random()
         self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The number of address objects that have each address, by network and address."""
         self._queued_in: dict[Claimant, ClaimPool] = {}

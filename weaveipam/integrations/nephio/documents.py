@@ -132,21 +132,19 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
     return InstanceName(namespace or DEFAULT_NAMESPACE, name), owner
 
 
-def read_claim(document: object, owner: Owner | None = None) -> Claim:
+def read_claim(document: object) -> Claim:
     """
     Parses an IPPrefix, an IPClaim or an IPAllocation. A document without a `kind` is an IPClaim.
 
     Args:
         document: The decoded JSON or YAML.
-        owner: If given, overrides the owner that the document specifies.
 
     Raises:
         PlanError: the document is invalid. The message identifies the field.
     """
     top = _read_top_level(document)
     spec, is_first_group = _spec(top), _group(top.values) == FIRST_GROUP
-    instance, document_owner = read_names(document)
-    owner = owner or document_owner
+    instance, owner = read_names(document)
     kind, static = (
         PrefixKind(spec.choice("kind", list(PrefixKind)) or PrefixKind.NETWORK),
         spec.prefix("prefix"),

@@ -77,8 +77,6 @@ class ReservedAddresses(ExternalIpam):
         ManagerError: the URL is invalid, or the tenant is empty.
     """
 
-    can_list = True
-
     def __init__(
         self,
         url: str,

@@ -36,7 +36,7 @@ from weaveipam.client.results import Allocation
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pools.spec import Table
+from weaveipam.controller.pools.spec import Table, network_of_pool, ranges_of
 from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 from weaveipam.core.protocol.wording import IN_USE_ADVICE
@@ -317,7 +317,7 @@ class DaemonAllocations:
         """Returns the controller's addresses in the default network that are not in any pool yet."""
         remaining = self._needed_addresses().get(DEFAULT_NETWORK, AddressSet())
         for table in self._pools.tables.values():
-            if remaining and _network(table) == DEFAULT_NETWORK:
+            if remaining and network_of_pool(table) == DEFAULT_NETWORK:
                 remaining -= _ranges(table)
         return remaining
 
@@ -326,7 +326,7 @@ class DaemonAllocations:
         table = self._pools.tables.get(pool)
         if table is None or pool in self._source_pools:
             return pool in self._source_pools
-        wanted = self._needed_addresses().get(_network(table), AddressSet())
+        wanted = self._needed_addresses().get(network_of_pool(table), AddressSet())
         return _managed_by(table) == self._name or bool(wanted & _ranges(table))
 
     async def sync_pools(self) -> None:
@@ -348,7 +348,7 @@ class DaemonAllocations:
                 network: {} for network in (DEFAULT_NETWORK, *wanted, *sorted(self._unneeded_networks))
             }
             for name, table in self._pools.tables.items():
-                networks.setdefault(_network(table), {})[name] = table
+                networks.setdefault(network_of_pool(table), {})[name] = table
             refusals = []
             for network, tables in networks.items():
                 try:
@@ -438,11 +438,7 @@ def _parse_allocation(allocation: Allocation) -> KeyAllocation:
 
 
 def _ranges(table: Table) -> AddressSet:
-    return address_set(entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"])
-
-
-def _network(table: Table) -> str:
-    return str(table.get("network", DEFAULT_NETWORK))
+    return address_set(ranges_of(table))
 
 
 def _managed_by(table: Table) -> str:

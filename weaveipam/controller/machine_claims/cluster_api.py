@@ -21,6 +21,7 @@ from ring.address import (
     subtract,
     union,
 )
+from weaveipam.config.range_drafts import link_of
 from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.machine_claims.contract import (
     ClaimFailure,
@@ -248,5 +249,4 @@ def _subnet_of(address: int, family: Family, length: int) -> Range:
     """Returns the subnet that contains an address. Raises ValueError if the prefix length is too large."""
     if length > family.bits:
         raise ValueError(f"an IPv{family} address has no prefix of length {length}")
-    size = 1 << (family.bits - length)
-    return Range(address - address % size, address - address % size + size)
+    return link_of(family, address, length)

@@ -16,6 +16,7 @@ from datetime import datetime
 from typing import Any
 
 from ring.address import Family, Range, format_address, parse_address
+from weaveipam.config.range_drafts import link_of
 from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.controller.machine_claims.contract import (
     CLUSTER_LABEL,
@@ -288,7 +289,7 @@ def _parse_range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
     elif "start" in values:
         family, first = values["start"]
         open_length = min(length or _OPEN_RANGE_LENGTHS[family], _OPEN_RANGE_LENGTHS[family])
-        net = _subnet_of(family, first, open_length) if "end" not in values else Range(0, family.size)
+        net = link_of(family, first, open_length) if "end" not in values else Range(0, family.size)
     else:
         text = "start and subnet are missing. Add one of them"
         raise _EmptyRangeError(text) if "end" in values else ValueError(text)
@@ -314,9 +315,4 @@ def _parse_subnet(text: str) -> tuple[Family, int, Range]:
     family, address = parse_address(head)
     if not length.isdecimal() or int(length) > family.bits:
         raise ValueError(f"subnet {text!r} is not a CIDR such as 192.168.0.0/24")
-    return family, address, _subnet_of(family, address, int(length))
-
-
-def _subnet_of(family: Family, address: int, length: int) -> Range:
-    size = 1 << (family.bits - length)
-    return Range(address - address % size, address - address % size + size)
+    return family, address, link_of(family, address, int(length))

@@ -174,6 +174,11 @@ def _spec_value(key: str, value: Any) -> Any:
     return str(value) if key in _COUNTS and value > INTEGER_MAX else value
 
 
+def network_of_pool(table: Table) -> str:
+    """Returns the name of the network that a pool definition belongs to."""
+    return str(table.get("network", DEFAULT_NETWORK))
+
+
 def ranges_of(table: Table) -> list[str]:
     """Returns the ranges of a pool as strings, without their settings."""
     return [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]

@@ -16,10 +16,10 @@ from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller, Manager, Unserved
 from weaveipam.controller.pool_cache import NOT_READY_REASON, refusal_of
 from weaveipam.controller.pools.derived import extend_ranges, is_derived
-from weaveipam.controller.pools.spec import Table, addresses_in
+from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import unlabelled_imports
-from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, nads_in, network_of_pool
+from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, nads_in
 from weaveipam.controller.secondary_networks.plan import (
     NOT_IMPORTED,
     Planner,

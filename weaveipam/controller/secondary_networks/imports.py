@@ -12,8 +12,8 @@ from contextlib import suppress
 
 from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived
-from weaveipam.controller.pools.spec import Table, addresses_in
-from weaveipam.controller.secondary_networks.nads import Layout, network_of_pool
+from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool
+from weaveipam.controller.secondary_networks.nads import Layout
 
 
 def imported_subnet(pool: Table) -> AddressSet:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from cni.nad import NadIpam, read_nad
 from ring.address import parse_range
 from weaveipam.controller.address_set import AddressSet, union_of
-from weaveipam.controller.pools.spec import Table, ranges_of
+from weaveipam.controller.pools.spec import Table, network_of_pool, ranges_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.range_index import RangeIndex
 from weaveipam.kube.client import Kind, Object
@@ -120,8 +120,3 @@ class Layout:
         if nad.ipam.network_name in self.fallbacks:
             return DEFAULT_NETWORK
         return nad.ipam.network_name or DEFAULT_NETWORK
-
-
-def network_of_pool(table: Table) -> str:
-    """Returns the name of the network that a pool definition belongs to."""
-    return str(table.get("network", DEFAULT_NETWORK))

@@ -26,9 +26,9 @@ from ring.address import Range, format_address
 from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import is_derived, may_shrink
-from weaveipam.controller.pools.spec import Table, addresses_in, ranges_of
+from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool, ranges_of
 from weaveipam.controller.secondary_networks.imports import imported_subnet
-from weaveipam.controller.secondary_networks.nads import Layout, Nad, NetworkIndex, network_of_pool
+from weaveipam.controller.secondary_networks.nads import Layout, Nad, NetworkIndex
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL, NAD_NAMESPACE_LABEL
 from weaveipam.core.protocol.wording import listed

@@ -23,14 +23,13 @@ from weaveipam.controller.pools.derived import (
     restrict_ranges,
     withheld_addresses,
 )
-from weaveipam.controller.pools.spec import Table, addresses_in
+from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import imported_subnet
 from weaveipam.controller.secondary_networks.nads import (
     NADS,
     Layout,
     nads_in,
-    network_of_pool,
     reduce_nad,
 )
 from weaveipam.controller.secondary_networks.static_ips import StaticIp

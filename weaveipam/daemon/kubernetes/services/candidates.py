@@ -23,8 +23,8 @@ from zlib import crc32
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.core.protocol.fitness import Fault
 from weaveipam.core.protocol.node_profile import Address, Link, Network, NodeProfile
-from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Pool
+from weaveipam.core.state.home_ranges import selects_node
 from weaveipam.daemon.kubernetes.services.layout import Layout
 from weaveipam.daemon.kubernetes.services.presence import ClusterView, Presence, has_any
 from weaveipam.daemon.kubernetes.services.ranking import Verdicts
@@ -150,7 +150,7 @@ class PoolRules:
 
     def selectors_matching(self, labels: Mapping[str, str]) -> tuple[int, ...]:
         """Returns the `NodeProfile.selectors` of a node with these labels."""
-        return tuple(sorted(crc32(text.encode()) for text in self._selectors if _selects(text, labels)))
+        return tuple(sorted(crc32(text.encode()) for text in self._selectors if selects_node(text, labels)))
 
     def _is_relevant(self, link: Link) -> bool:
         """
@@ -160,13 +160,6 @@ class PoolRules:
         """
         is_spare = link.state == "down" and not (link.addresses or link.routes or link.is_default)
         return not is_spare or any(_matches(pattern, link.name) for pattern in self._interfaces)
-
-
-def _selects(text: str, labels: Mapping[str, str]) -> bool:
-    try:
-        return parse_selector(text).matches(labels)
-    except ValueError:  # selectors are not always validated, like the patterns in `_matches`
-        return False
 
 
 class Segment(NamedTuple):

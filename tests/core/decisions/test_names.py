@@ -12,7 +12,6 @@ from support.cluster import pool
 from weaveipam.core.decisions.names import (
     ObsoleteRecords,
     assign_heirs,
-    name_space,
     orphaned_allocations,
     select_gaps,
     unused_names,
@@ -48,7 +47,7 @@ def test_only_names_without_a_record_are_unused() -> None:
     """A name is unused if it has no record, and the absent owner has it or its grant has not arrived."""
     rings = {V6: Ring.of([run(names(0, 4), X), run(names(4, 6), A, X), run(names(6, 9), A)])}
 
-    unused = unused_names(name_space(POOLS), rings, {X}, [sticky(1), sticky(4)])
+    unused = unused_names([RingRanges(V6, (NAMES,))], rings, {X}, [sticky(1), sticky(4)])
 
     assert unused == (RingRanges(V6, (names(0, 1), names(2, 4), names(5, 6))),)
 

@@ -109,7 +109,10 @@ class Network:
     def exchange(self, one: str, other: str) -> None:
         """Two daemons send each other their tables by stream."""
         for source, target in ((one, other), (other, one)):
-            self._hear(target, self._header(source), self.hosts[source].gossip.members.rumours())
+            members = self.hosts[source].gossip.members
+            entries = sorted((members.me, *members.all()), key=lambda member: member.peer)
+            rumours = tuple(member.rumour() for member in entries if member.witnessed)
+            self._hear(target, self._header(source), rumours)
 
     def kill(self, name: str) -> None:
         """Stop a daemon permanently."""

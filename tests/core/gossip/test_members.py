@@ -159,12 +159,13 @@ def test_deaths_of_unknown_members_are_not_spread() -> None:
 
     assert change is not None
     assert not change.after.witnessed
-    assert members.rumours() == (members.me.rumour(),)
     assert members.hear(Rumour(HIM, THERE, ALIVE, 1), 2.0) is None
 
     for state in (ALIVE, LEFT):
         members.hear(Rumour(HIM, THERE, state, 2), 3.0)
-        assert Rumour(HIM, THERE, state, 2) in members.rumours()
+        (member,) = members.all()
+        assert member.witnessed
+        assert Rumour(HIM, THERE, state, 2) == member.rumour()
 
 
 def test_dead_members_are_dropped_in_order() -> None:
@@ -211,14 +212,14 @@ def test_a_sample_has_live_and_suspect_members() -> None:
 
 
 def test_lists_of_members_are_sorted() -> None:
-    """`alive` has live and suspect members, `all` has the others too, `rumours` those that may be spread."""
+    """`alive` has live and suspect members, and `all` has the others too."""
     members = table()
     for name, state in (("z", ALIVE), ("x", SUSPECT), ("y", DEAD), ("b", LEFT)):
         members.hear(Rumour(Peer(name, 1), THERE, state, 0), 1.0)
 
     assert ["x", "z"] == [member.peer.name for member in members.alive()]
     assert ["b", "x", "y", "z"] == [member.peer.name for member in members.all()]
-    assert ["me", "x", "z"] == [rumour.peer.name for rumour in members.rumours()]
+    assert ["x", "z"] == [member.peer.name for member in members.all() if member.witnessed]
     assert members.get("me") is members.me
     assert members.get("unheard") is None
 

@@ -67,7 +67,8 @@ def test_pools_of_hosts() -> None:
     )
     home_ranges = home_ranges_of(BLUE, mine, theirs)
 
-    assert {PoolSlice("mine", V4): (Range(2048, 2304),)} == home_ranges.by_slice()
+    assert (Range(2048, 2304),) == home_ranges.of(PoolSlice("mine", V4))
+    assert home_ranges.of(PoolSlice("blue", V4)) == home_ranges.of(PoolSlice("theirs", V4)) == ()
     assert ["theirs"] == [name for name in ("blue", "mine", "theirs") if home_ranges.is_for_other_node(name)]
 
 
@@ -76,7 +77,7 @@ def test_ranges_that_requests_name() -> None:
     home_ranges = home_ranges_of(BLUE)
     for request in (Allocate("k"), naming(Range(5, 6)), naming(Range(0, 1024)), naming(Range(4096, 4100))):
         home_ranges.note_request(request)
-    assert {} == home_ranges.by_slice()
+    assert home_ranges.of(PoolSlice("blue", V4)) == ()
 
     assert home_ranges.note_request(naming(Range(0, 64)))
     assert not home_ranges.note_request(naming(Range(0, 64)))
@@ -92,7 +93,7 @@ def test_named_ranges_survive_a_change_of_pools() -> None:
     home_ranges.note_request(naming(Range(0, 64)))
     local.set_pools((replace(BLUE, name="green"),), (), 0.0)
 
-    assert {PoolSlice("green", V4): (Range(1, 64),)} == home_ranges.by_slice()
+    assert (Range(1, 64),) == home_ranges.of(PoolSlice("green", V4))
 
 
 def test_named_ranges_are_bounded() -> None:

@@ -28,7 +28,7 @@ from typing import NamedTuple
 from ring.address import Family, Range, meeting, subtract
 from ring.ring import EMPTY, Peer, Ring, Run, Token
 from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
-from weaveipam.core.protocol.values import NAMES, Allocation, Pool, RingId, RingRuns, by_ring
+from weaveipam.core.protocol.values import NAMES, Allocation, RingId, RingRuns, by_ring
 from weaveipam.core.state.extent import merge_spans, subtract_spans
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import as_inherited, is_name_place, record_place
@@ -44,16 +44,6 @@ def stores_records(member: Peer, electors: Collection[Peer]) -> bool:
     member, its *standby*.
     """
     return member in electors or len(electors) == 1
-
-
-def name_space(pools: Iterable[Pool]) -> tuple[RingRanges, ...]:
-    """Returns the name addresses that the pools contain."""
-    return merge_spans(
-        RingRanges(RingId(pool.network, part.family), (overlap,))
-        for pool in pools
-        for part in pool.ranges
-        if (overlap := part.range.meet(NAMES))
-    )
 
 
 def unused_names(

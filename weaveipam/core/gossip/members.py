@@ -176,11 +176,6 @@ class Members:
         """The number of other members in the table, in any state."""
         return len(self._others)
 
-    def rumours(self) -> tuple[Rumour, ...]:
-        """Returns all entries that may be spread, including this daemon's own, sorted by name."""
-        members = [self._me, *(member for member in self._others.values() if member.witnessed)]
-        return tuple(member.rumour() for member in sorted(members, key=lambda member: member.peer))
-
     def hints_of(self, peer: Peer) -> tuple[FreeHint, ...]:
         """Returns the free-space hints that an identity last reported, if any."""
         member = self._others.get(peer.name)

@@ -89,11 +89,6 @@ class HomeRanges:
             self._local.pools.review_all()
         return bool(new)
 
-    def by_slice(self) -> dict[PoolSlice, tuple[Range, ...]]:
-        """Returns the home ranges of every pool slice that has any."""
-        spaces = self._local.pools.spaces
-        return {pool_slice: ranges for pool_slice in spaces if (ranges := self.of(pool_slice))}
-
     def of(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
         """Returns the home ranges of a pool slice, as sorted, disjoint ranges of assignable addresses."""
         pools = self._local.pools

@@ -27,6 +27,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.pod_cluster import POOLS, PodCluster, serve
 from simulations.testbeds.hosts.pod_daemon import PodPlan
 from simulations.testbeds.hosts.processes import Daemon
+from simulations.testbeds.hosts.responding import read_responding
 from simulations.testbeds.hosts.routed_cluster import RoutesProcess, log_tails
 from simulations.testbeds.hosts.segments import UPLINK
 from simulations.testbeds.installation import ACCOUNT as POD_ACCOUNT
@@ -37,7 +38,6 @@ from weaveipam.kube.client import NODES, PODS, Client, ExistsError
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
 from weaveipam.kube.service_status import RECORD, SERVICES, Announced, text_of
-from weaveipam.routing.services.driver.responder import read_responding
 
 T = TypeVar("T")
 

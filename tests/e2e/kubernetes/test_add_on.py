@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from simulations.testbeds.hosts.responding import read_responding
 from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
@@ -22,7 +23,6 @@ from support.chart import needs_helm
 from support.kubernetes_page import WEAVEIPAM, User, nodes_are_clean, sections, shell, user_of_new_cluster
 from weaveipam.config.cluster_facts import EXCLUDED
 from weaveipam.routing.firewall.expiry import EXPIRY_S
-from weaveipam.routing.services.driver.responder import read_responding
 
 pytestmark = [
     needs_helm,

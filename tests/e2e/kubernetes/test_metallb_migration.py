@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from simulations.testbeds import metallb
+from simulations.testbeds.hosts.responding import read_responding
 from simulations.testbeds.kubernetes.base_image import BUSYBOX
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import TIMEOUT_S, wait_until
@@ -22,7 +23,6 @@ from support.kubernetes_page import PATIENCE_S, User, sections, user_of_new_clus
 from support.metallb import install_metallb
 from support.supplied import supplied
 from weaveipam.config.cluster_facts import EXCLUDED
-from weaveipam.routing.services.driver.responder import read_responding
 
 pytestmark = [
     needs_helm,

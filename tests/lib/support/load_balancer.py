@@ -12,13 +12,13 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
+from simulations.testbeds.hosts.responding import read_responding
 from simulations.testbeds.kubernetes import install, observe, workload
 from simulations.testbeds.kubernetes.cluster import Cluster, remove_leftovers
 from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
-from weaveipam.routing.services.driver.responder import read_responding
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 ADDRESSES = ("192.0.2.200", "2001:db8::200")

@@ -18,6 +18,7 @@ import pytest
 
 from simulations.testbeds.hosts.namespaces import ping, veth
 from simulations.testbeds.hosts.place import within
+from simulations.testbeds.hosts.responding import read_responding
 from simulations.testbeds.hosts.segments import Segments, set_sysctl
 from simulations.testbeds.waiting import wait_until
 from support.holding import V4, V6, Node, ip, local, rejecting
@@ -29,7 +30,6 @@ from weaveipam.routing.kernel.nft_netlink import generation
 from weaveipam.routing.kernel.packets import ARP, ARP_PACKET, BROADCAST, ETHERNET, IP, REQUEST
 from weaveipam.routing.services.choice import Choice
 from weaveipam.routing.services.claims import OVERLAP_S
-from weaveipam.routing.services.driver.responder import read_responding
 from weaveipam.routing.services.driver.sockets import LinkSocket, announce_addresses
 from weaveipam.routing.services.holdings import LIFETIME_S
 from weaveipam.routing.services.interfaces import ROUTES_S

@@ -92,7 +92,7 @@ class Responder:
 
     def _inherit(self, names: Mapping[int, str]) -> float:
         elements, lease_s = OwnTable(NETDEV, rules.TABLE).read()
-        for address, devices in _devices_in(elements if lease_s else ()).items():
+        for address, devices in devices_in(elements if lease_s else ()).items():
             places = (Place("layer2", names[it], address.max_prefixlen) for it in devices if it in names)
             self._record({address: frozenset(places)})
         if self.places:
@@ -159,12 +159,6 @@ class Responder:
         set_groups(self._netlink, {})
 
 
-def read_responding() -> dict[Address, frozenset[int]]:
-    """Returns the addresses that the kernel responds for now, each with the indexes of its devices."""
-    elements, lease_s = OwnTable(NETDEV, rules.TABLE).read()
-    return _devices_in(elements) if lease_s else {}
-
-
 def remove_responder(netlink: Netlink) -> Iterator[str]:
     """Removes the tables and leaves their multicast groups. Yields a message if there were tables."""
     set_groups(netlink, {})
@@ -172,7 +166,8 @@ def remove_responder(netlink: Netlink) -> Iterator[str]:
         yield f"removed the nftables tables {rules.TABLE}"
 
 
-def _devices_in(elements: Iterable[Element]) -> dict[Address, frozenset[int]]:
+def devices_in(elements: Iterable[Element]) -> dict[Address, frozenset[int]]:
+    """Returns the addresses among a table's elements, each with the indexes of its devices."""
     result: dict[Address, frozenset[int]] = {}
     for name, key in elements:
         if device := rules.device_of(name):

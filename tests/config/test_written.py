@@ -130,6 +130,7 @@ def changes(rng: Random) -> Iterator[tuple[Pool, str, Pool, dict[str, Any]]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.computes
 def test_a_change_of_one_setting_changes_no_other(seed: int) -> None:
     """After any sequence of changes, what the operator kept out stays out, and the table shows it."""
     for before, key, made, table in islice(changes(Random(seed)), 500):

@@ -371,6 +371,7 @@ def test_a_scenario_holds(name: str, request: pytest.FixtureRequest) -> None:
 
 
 @pytest.mark.nightly
+@pytest.mark.lengthy
 def test_a_hundred_slow_daemons_calm_down() -> None:
     """
     A hundred slow daemons recover from an overload.
@@ -383,6 +384,7 @@ def test_a_hundred_slow_daemons_calm_down() -> None:
 
 
 @pytest.mark.nightly
+@pytest.mark.lengthy
 def test_a_hundred_nodes_need_no_operator() -> None:
     """Any one of three zones can be off, and the cluster can shrink to one node and grow again."""
     outcome = run(Plan(seed=1, scenario="zones"))

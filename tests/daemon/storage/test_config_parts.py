@@ -65,6 +65,7 @@ def test_a_change_writes_as_much_with_any_number_of_pools() -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.computes
 def test_the_last_configuration_is_read(seed: int, tmp_path: Path) -> None:
     """
     The latest configuration is read back after a kill at any time.

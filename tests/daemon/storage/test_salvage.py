@@ -166,6 +166,7 @@ def test_a_truncated_store_keeps_its_first_pages(tmp_path: Path, whole: bytes) -
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.computes
 def test_a_flipped_bit_loses_little(tmp_path: Path, whole: bytes, seed: int) -> None:
     """
     A flipped bit loses at most one allocation, unless it changes the row count of a page.

@@ -126,6 +126,7 @@ def _expected(view: View, before: Table, family: Family, at: int) -> Address | s
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.computes
 def test_every_address_has_the_node_that_has_it(seed: int) -> None:
     """
     Lent addresses lead to their users, and others to their owners.
@@ -139,6 +140,7 @@ def test_every_address_has_the_node_that_has_it(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.computes
 def test_no_address_has_a_third_node_while_routes_change(seed: int) -> None:
     """After each step, an address leads to its old or its new node."""
     for old, view in _pairs(seed):

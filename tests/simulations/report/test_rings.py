@@ -106,6 +106,7 @@ def test_rings_that_cannot_be_counted_are_drawn(run: Outcome) -> None:
 
 
 @pytest.mark.nightly
+@pytest.mark.computes
 def test_the_worst_ring_is_drawn_in_bounded_space(run: Outcome) -> None:
     """If each cell changes its owner at each sample, the chart is coarser, not larger."""
     chance = random.Random(1)

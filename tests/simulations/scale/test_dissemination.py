@@ -37,6 +37,7 @@ def test_who_is_cut_off_is_not_reached(fleet: Fleet) -> None:
 
 
 @pytest.mark.nightly
+@pytest.mark.computes
 def test_readings_of_a_run(fleet: Fleet) -> None:
     """A run has a sample for each change. Each node sends each change a few times."""
     readings = spread(fleet, Random(1), 0.0)

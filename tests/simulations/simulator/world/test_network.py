@@ -831,6 +831,7 @@ def test_equal_seeds_make_equal_networks() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.computes
 def test_streams_keep_their_promise_in_any_life(seed: int) -> None:
     """Packets on a connection arrive complete and in order. No packet on a stream arrives twice."""
     streams: dict[tuple[str, Endpoint], list[bytes]] = {}

@@ -23,8 +23,10 @@ RELEASE_0_5 = "01970ac9"
 """The commit of 0.5.0."""
 RELEASE_0_6 = "3fd71f4c"
 """The commit of 0.6.0."""
-PREVIOUS = "b724d73a"
-"""The commit of the previous release, 0.7.0."""
+RELEASE_0_7 = "b724d73a"
+"""The commit of 0.7.0, the oldest release whose running daemons can share a cluster with this one."""
+PREVIOUS = "8211c0cf"
+"""The commit of the previous release, 0.8.0."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

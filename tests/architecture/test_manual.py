@@ -12,6 +12,8 @@ from tools.cli_reference import MARKER
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 OWN_RELEASE = re.compile(r"(?<![\w.])(?<!CNI )(?<!\), version )(?<!weaveipam[:/-])0\.\d+\.\d+(?!\.?\d)")
 """A version in a sentence. Those in the name of an image or file are kept current by `make generate`."""
+PROVENANCE = re.compile(r"weaveipam \S+ \(commit \w+\)|\| 0\.\d+\.\d+ (?=\|)")
+"""The release that a benchmark measured, or a table cell with the release that was last tested."""
 CNI_VERSION = "0.4.0"
 """The default of `cni_version`, which tables name without the word CNI."""
 EARLIER = re.compile(r"\b(earlier|older) releases?\b", re.IGNORECASE)
@@ -27,12 +29,12 @@ def pages_for_users() -> list[Path]:
 
 
 def handwritten(page: Path) -> str:
-    """The page without the generated `--help` texts, which may describe clusters with mixed releases."""
-    return page.read_text().partition(MARKER)[0]
+    """The page without provenance, and without the `--help` texts, which may describe mixed clusters."""
+    return PROVENANCE.sub("", page.read_text().partition(MARKER)[0])
 
 
 def test_only_the_upgrade_notes_speak_of_earlier_releases() -> None:
-    """Among the pages for users, only upgrades.md and its archive mention earlier releases."""
+    """Only upgrades.md and its archive mention releases, except to say which one was measured or tested."""
     speaking = {
         page.name: found
         for page in pages_for_users()

@@ -126,6 +126,13 @@ May 2026.
             },
         ),
         Excerpt(
+            title="Pool capacity",
+            rows=_rows(
+                "Pool capacity",
+                *("Pods on an isolated node", "Pods under uneven load", "Pool usage under uneven load"),
+            ),
+        ),
+        Excerpt(
             title="Traffic between pods",
             rows={
                 ("Traffic between pods", text): text.capitalize()

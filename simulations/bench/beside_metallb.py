@@ -103,8 +103,9 @@ class _Run:
             await asyncio.sleep(self._bench.scaled(15))
             await self._add_singly(client, "A new Service")
             await self._idle()
-            await self._add_many(client)
-            await self._add_singly(client, "A new Service beside them")
+            many = self._bench.scaled(MANY)
+            await self._add_many(client, many)
+            await self._add_singly(client, f"A new Service, with {many} existing")
             await self._cut_power()
         return self._values
 
@@ -161,16 +162,16 @@ class _Run:
             Reading("Idle API reads per minute", ""): (self._count_requests(*verbs) - reads) * 60 / seconds,
         }
 
-    async def _add_many(self, client: Client) -> None:
-        names, verbs = await self._prepare(client, self._bench.scaled(MANY)), ("create", "update", "patch")
+    async def _add_many(self, client: Client, count: int) -> None:
+        names, verbs = await self._prepare(client, count), ("create", "update", "patch")
         before, began = self._count_requests(*verbs), time.monotonic()
         await asyncio.gather(*(self._create(client, names[start::4]) for start in range(4)))
-        self._values[Reading("Many Services at once", "s", 1)] = await self._wait(began)
+        self._values[Reading(f"{count} Services at once", "s", 1)] = await self._wait(began)
         writes = before
         while (latest := self._count_requests(*verbs)) > writes + 12:  # until only a Lease is renewed
             writes = latest
             await asyncio.sleep(6)
-        self._values[Reading("Many Services at once, API writes", "", 1)] = latest - before - len(names)
+        self._values[Reading(f"{count} Services at once, API writes", "", 1)] = latest - before - len(names)
 
     async def _cut_power(self) -> None:
         name, pids = self._product.nodes.popitem()
@@ -213,8 +214,7 @@ def measure(bench: Bench) -> list[Table]:
         rows.append(Row(text=reading.text, unit=reading.unit, values=[value, other], bar=[bar, None]))
     text = (
         f"Each product runs with its defaults on {NODES} nodes in layer 2 mode, against a real API server and"
-        f" without kube-proxy. Many Services are {bench.scaled(MANY)}. An announcement is the first"
-        f" gratuitous ARP packet, before which weaveipam probes {PROBE_S * 1000:.0f} ms for a duplicate IP."
-        " Memory is RSS."
+        " without kube-proxy. An announcement is the first gratuitous ARP packet, before which weaveipam"
+        f" probes {PROBE_S * 1000:.0f} ms for a duplicate IP. Memory is RSS."
     )
     return [Table(title=TITLE, text=text, columns=["weaveipam", "MetalLB"], rows=rows)]

@@ -146,9 +146,9 @@ May 2026.
                 "A power failure, until the last address has moved",
                 "New install, until the first announcement",
                 *("A new Service, until its announcement", "A new Service, CPU time of all nodes"),
-                *("Many Services at once", "Many Services at once, API writes"),
-                "A new Service beside them, until its announcement",
-                "A new Service beside them, CPU time of all nodes",
+                *("500 Services at once", "500 Services at once, API writes"),
+                "A new Service, with 500 existing, until its announcement",
+                "A new Service, with 500 existing, CPU time of all nodes",
                 *("An idle node, memory", "An idle node, CPU"),
                 *("The controller, memory", "Its standby, memory", "Idle API reads per minute"),
             ),
@@ -338,8 +338,10 @@ It can also measure larger clusters, network partitions and false failure detect
             text=(
                 "The one-way network latency is 0.3 ms, plus exponentially distributed jitter with a mean of"
                 " 0.2 ms, and the `preset` is `lan`. Traffic is UDP and TCP payload. Times are those of the"
-                " slowest run, and exclude CPU time. A simulated disk occasionally stalls for seconds, and"
-                " one such node can determine a large cluster's result."
+                " slowest run, and exclude CPU time. Detecting a failure takes about as long at every size,"
+                " but varies with the time until a random peer probes the node. The largest cluster has the"
+                " fewest runs, so its slowest run can be the quickest in the row. A simulated disk"
+                " occasionally stalls for seconds, and one such node can determine a large cluster's result."
                 " Idle traffic is measured with encryption, in a cluster"
                 " that has finished forming. Empty cells were not measured.\n\n"
                 "Failure detection accounts for 240 to 250 B/s of the idle traffic. With the rest, each node"

@@ -23,6 +23,7 @@ WITHOUT_IO = ("tests/core/", "tests/ring/")
 """The tests of the packages that perform no I/O. They all get the marker `computes`."""
 SEEDS_BY_DAY = 2
 """How many values of a parameter `seed` run by day. The others run at night."""
+LENGTHY_TIMEOUT_S = 7200
 
 settings.register_profile("patient", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("patient")
@@ -58,6 +59,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker("nightly")
         if item.nodeid.startswith(WITHOUT_IO):
             item.add_marker("computes")
+        if item.get_closest_marker("lengthy"):
+            item.add_marker(pytest.mark.timeout(LENGTHY_TIMEOUT_S))
         if isinstance(item, pytest.Function) and "program" in item.fixturenames:
             item.add_marker("native")
         if isinstance(item, pytest.DoctestItem):

@@ -115,7 +115,7 @@ def test_the_addresses_of_moved_names_leave_the_ring_of_a_busy_daemon(crashed: s
 
 
 @pytest.mark.nightly
-@pytest.mark.timeout(3600)
+@pytest.mark.lengthy
 def test_20000_names_cost_no_more_than_2000() -> None:
     """The ring, the store and the traffic per name stay within 1.5 times their early values."""
     it = formed()

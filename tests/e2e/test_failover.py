@@ -14,7 +14,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pyroute2 import IPRoute
 from pyroute2.netlink.rtnl import RTMGRP_IPV4_IFADDR, RTMGRP_IPV6_IFADDR
+from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TENTATIVE
 
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.announcing_cluster import OTHER_PORT, AnnouncingCluster
@@ -105,6 +107,12 @@ def check_upgrade(cluster: AnnouncingCluster) -> None:
     wait_for_waiting(cluster)
     cluster.set_pod(FIRST, is_ready=True)
     wait_for_only(cluster, FIRST)
+
+
+def has_tentative_address() -> bool:
+    """Whether duplicate address detection is in progress in the current network namespace."""
+    with IPRoute() as route:
+        return any(address["flags"] & IFA_F_TENTATIVE for address in route.get_addr())
 
 
 def has_logged(cluster: AnnouncingCluster, name: str, pattern: str) -> bool:
@@ -220,12 +228,13 @@ def test_the_hosts_notice_no_address(cluster: AnnouncingCluster) -> None:
     def wait_for(*names: str) -> None:
         cluster.wait(lambda: all(cluster.holders(text) == [*names] for text in addresses), f"{names} hold it")
 
+    # The kernel also reports when a host's own link-local address has passed duplicate address detection.
+    namespaces = [daemon.plan.place.namespace for daemon in cluster.daemons.values()]
+    cluster.wait(lambda: not any(within(it, has_tentative_address) for it in namespaces), "DAD has finished")
     with ExitStack() as stack:
         monitors = []
-        for daemon in cluster.daemons.values():
-            made = within(
-                daemon.plan.place.namespace, lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)
-            )
+        for namespace in namespaces:
+            made = within(namespace, lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW))
             monitors.append(stack.enter_context(made))
             made.bind((0, RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR))
 

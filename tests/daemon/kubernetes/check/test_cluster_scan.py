@@ -62,7 +62,7 @@ from weaveipam.kube.keys import SECRET, SECRETS, KeySecret
 from weaveipam.kube.migration import LABEL
 from weaveipam.kube.node import OUT_OF_SERVICE
 from weaveipam.kube.service_classes import CLASSES
-from weaveipam.kube.service_status import RECORD, SERVICES, SETTINGS, Announced, text_of
+from weaveipam.kube.service_status import DEGRADED, RECORD, SERVICES, SETTINGS, Announced, text_of
 
 pytestmark = pytest.mark.slow
 
@@ -227,6 +227,23 @@ async def test_only_our_services_count(site: Site) -> None:
     assert ["own", "pure"] == await pending()
     await site.admin.patch(CONFIG_MAPS, SETTINGS, {"data": {"other-classes": "example.org/lb"}}, NAMESPACE)
     assert ["other", "own", "pure"] == await pending()
+
+
+async def test_several_services_are_degraded(site: Site) -> None:
+    """The first degraded Services, by name, get a finding each, and one more finding lists the others."""
+    names = [f"web-{number}" for number in range(services.REASONS_MAX + 2)]
+    degraded = {"type": DEGRADED, "status": "True", "reason": "Edited", "message": "edited"}
+    conditions = [{**degraded, "lastTransitionTime": LONG_AGO}]
+    status = {"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}, "conditions": conditions}
+    for name in reversed(names):
+        await site.service(name, CLASSES[0])
+        await site.admin.patch(SERVICES, name, {"status": status}, "default", part="status")
+
+    *first, rest = (await services.read_problems(site.daemon)).warnings
+
+    expected = [f"default/{name}" for name in names]
+    assert [finding.subject for finding in first] == expected[:-2]
+    assert [*rest.services] == expected[-2:]
 
 
 async def test_services_are_unannounced_without_the_permission_to_watch_them(site: Site) -> None:

@@ -7,6 +7,7 @@ This module also reports a controller that is down, because that may be the caus
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from weaveipam.client.cluster_problems import ClusterProblem
@@ -97,7 +98,8 @@ async def read_problems(client: Client, deletion_s: float = DELETION_S) -> Servi
         return {"pending": Pending(name, pending_s, settings is not None, *why)}
 
     items = await list_load_balancers(client, keep)
-    pending, warnings = (sorted(item[key] for item in items if key in item) for key in ("pending", "warning"))
+    pending = sorted(item["pending"] for item in items if "pending" in item)
+    warnings = sorted((item["warning"] for item in items if "warning" in item), key=attrgetter("subject"))
     return ServiceProblems(pending, list(_summarize(warnings)))
 
 

@@ -114,8 +114,9 @@ class Site:
 
     async def call(self, verb: str, nad: str, pod: str, node: int = 0, ip: str = "") -> Any:
         """Makes the CNI call that Multus would make, and returns its output."""
-        environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": pod, "CNI_IFNAME": "net1", "CNI_PATH": "/bin"}
-        environ["CNI_NETNS"] = f"/run/netns/{pod}"
+        sandbox = f"{split(nad)[0]}.{pod}"
+        environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": sandbox, "CNI_IFNAME": "net1", "CNI_PATH": "/bin"}
+        environ["CNI_NETNS"] = f"/run/netns/{sandbox}"
         environ["CNI_ARGS"] = f"K8S_POD_NAMESPACE={split(nad)[0]};K8S_POD_NAME={pod}"
         config = json.loads(self.configs[nad]) | ({"runtimeConfig": {"ips": [ip]}} if ip else {})
         reader, writer = await asyncio.open_unix_connection(self.daemons[node].cni_socket)

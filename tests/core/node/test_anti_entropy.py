@@ -29,7 +29,7 @@ from weaveipam.core.protocol.messages.anti_entropy import (
 from weaveipam.core.protocol.messages.identity import DuplicateNotice
 from weaveipam.core.protocol.messages.membership import Ack, Ping, Rumour
 from weaveipam.core.protocol.messages.names import NameReply, NameRequest
-from weaveipam.core.protocol.messages.voting import ConfigSummary
+from weaveipam.core.protocol.messages.voting import Candidacy, ConfigSummary
 from weaveipam.core.protocol.records import KnownPeer
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.values import Endpoint, MemberState, RingId
@@ -316,7 +316,7 @@ def test_comparisons_end_after_any_history(five: Cluster, seed: int) -> None:
     sent = [message for _, send in five.sent for message in codec.decode_packet(send.packet)[1]]
 
     assert len({host.node._anti_entropy.fingerprint for host in five.hosts.values() if host.node}) == 1
-    assert set(map(type, sent)) <= {Ping, Ack, Rumour, ConfigSummary, NameRequest, NameReply}
+    assert set(map(type, sent)) <= {Ping, Ack, Candidacy, Rumour, ConfigSummary, NameRequest, NameReply}
     assert all(message.agrees for message in sent if isinstance(message, NameReply))
 
 

@@ -109,6 +109,25 @@ def test_nodes_that_stay_after_all_become_electors_again() -> None:
     assert "abc" == electors(it, "c")
 
 
+def test_a_cordon_that_ends_during_a_restart_is_forgotten() -> None:
+    """A daemon that restarts without its cordon becomes an elector again, even if its report is lost."""
+    it = formed("abc")
+    for name in "ab":
+        it.answer(name, SetCordoned(cordoned=True))
+    it.run(3)
+    assert "c" == electors(it, "c")
+
+    it.lose(Candidacy)
+    for name in "ab":
+        it.crash(name)
+        it.start(name)
+    it.run(0.2)
+    it.lose()
+    it.run(15)
+
+    assert "abc" == electors(it, "c")
+
+
 def test_a_cordon_of_one_of_three_nodes_makes_no_other_one_needed() -> None:
     """Cordoning one of three nodes makes no other node indispensable, since a cordon can last for weeks."""
     it = formed("abc")

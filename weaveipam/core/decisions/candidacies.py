@@ -39,8 +39,6 @@ class Candidacies:
         """The last candidacy that each other member has sent."""
         self._announced: Candidacy | None = None
         """The candidacy that this member last sent to the electors, or None if it has sent none."""
-        self._has_announced_non_default = False
-        """Whether this process has ever announced a candidacy other than the default."""
         self._reported_leaving: frozenset[Peer] = frozenset()
         """The members that a client of this daemon has reported as leaving."""
         self._reported_until = -math.inf
@@ -86,22 +84,17 @@ class Candidacies:
         own = self.own(now)
         if own == self._announced or not self._acceptor.state.admitted:
             return None
-        self._announced, self._has_announced_non_default = (
-            own,
-            self._has_announced_non_default or own != Candidacy(),
-        )
+        self._announced = own
         return self._messages_to(self._acceptor.state.config.electors, own)
 
     def repeat(self, header: Header) -> list[SendMessage]:
         """
         Returns this member's candidacy to send along with the ack to a ping, if the sender is an elector.
 
-        This repairs a lost announcement. A member that has only ever had the default candidacy sends nothing,
-        because the electors assume the default.
+        This repairs a lost announcement. Even the default candidacy is repeated, because the electors may
+        remember another one from before this daemon restarted.
         """
-        if not self._has_announced_non_default or self._announced is None:
-            return []
-        if header.sender not in self._acceptor.state.electors:
+        if self._announced is None or header.sender not in self._acceptor.state.electors:
             return []
         return [SendMessage(header.endpoint, self._announced)]
 

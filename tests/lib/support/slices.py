@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from simulations.testbeds.hosts.processes import cpu_s
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Adds the options."""
@@ -29,8 +31,7 @@ def tree_cpu_s(pid: int) -> float:
     """Returns the CPU time of a process and all its descendants, including those that have exited."""
     total_s = 0.0
     with suppress(OSError):  # the process has just exited, so its parent has its time
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        total_s = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+        total_s = cpu_s(pid)
         for children in Path(f"/proc/{pid}/task").glob("*/children"):
             total_s += sum(tree_cpu_s(int(child)) for child in children.read_text().split())
     return total_s

@@ -251,6 +251,19 @@ def test_leaving_can_be_cancelled(three: Cluster) -> None:
     leave(three, "a")
 
 
+def test_a_cluster_wide_key_is_served_after_a_cancelled_leave(three: Cluster) -> None:
+    """A daemon that has transferred a cluster-wide key responds for it like any other daemon."""
+    request = Allocate("k", wants=(Want(Family.V4),), durable=True, cluster_wide=True, wait_s=5.0)
+    first = three.allocate("a", "k", request)
+    three.answer("a", Leave())
+    while "k" not in holders(three, "b", "c"):
+        three.run(0.01)
+    assert three.answer("a", Stay()).state == "staying"
+    three.run(1)
+
+    assert three.allocate("a", "k", request).addresses == first.addresses
+
+
 def test_members_that_missed_the_cancellation_learn_of_it(three: Cluster) -> None:
     """Members that missed the cancellation of a leave learn of it without asking."""
     three.lose(LeaveCancelled, SpaceRequest)

@@ -150,7 +150,8 @@ class Leaver:
 
     def check_request(self, request: Allocate) -> Refusal | None:
         """Returns a refusal if the key was transferred, or if the key is new and this daemon is leaving."""
-        refusal = None if request.sticky else self.check_transferred(request.network, request.key)
+        is_local_key = not (request.sticky or request.cluster_wide)  # any daemon can find the others
+        refusal = self.check_transferred(request.network, request.key) if is_local_key else None
         allocation = self._local.allocations.get(request.network, request.key)
         if refusal is not None or not self.leaving or allocation is not None:
             return refusal

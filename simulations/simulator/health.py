@@ -1,8 +1,9 @@
 """
 Detects when a cluster has been healthy for long enough to have replicated its durable records.
 
-A cluster is healthy if at least two daemons are serving, all members are running and connected, and every
-lost identity has been removed. The monitor tells the checkers about such periods with `Replicated` facts.
+A cluster is healthy if at least two daemons are serving, all members are running and connected, none is
+leaving, and every lost identity has been removed. The monitor tells the checkers about such periods with
+`Replicated` facts.
 """
 
 from __future__ import annotations
@@ -107,6 +108,8 @@ class HealthMonitor:
             return "there is no second disk"
         if self._starts != self._count_starts():
             return "a daemon has started or exited"
+        if any(machine.name in self._state.retired for machine in self._world.running()):
+            return "a daemon is leaving"
         for machine in machines:
             if not machine.running or machine.paused:
                 return f"{machine.name} is down or paused"

@@ -298,6 +298,15 @@ DEFECTS = (
         scenario="records-plain-loss",
     ),
     defect(
+        "cluster-key-only-at-holder",
+        "A daemon rejects a cluster-wide key whose allocation is at another daemon.",
+        Mutation(ClusterKeys.receive_from_holder, "request.cluster_wide and has_key", "False"),
+        caught_by="records",
+        seed=1,
+        nodes=3,
+        scenario="records-removed-reinstalled",
+    ),
+    defect(
         "disk-beats-release",
         "A restored daemon keeps an allocation whose record has ended at the electors.",
         Mutation(Comparison._survives, "is_known and self._would_have_record(receipt)", "False"),

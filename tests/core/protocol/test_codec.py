@@ -166,7 +166,9 @@ ALLOCATION = st.builds(
     U64,
     changed=U64,
 )
-NEED = st.sampled_from(Need)
+# The wire has no values of its own for headroom, which `test_headroom_keeps_its_released_encoding` covers.
+NEED = st.sampled_from([Need.FREE, Need.COOLING, Need.DRY_RUN])
+REASON = st.sampled_from([reason for reason in RefusalReason if reason is not RefusalReason.NOT_SELECTED])
 SPACE_REQUEST = FAMILY.flatmap(
     lambda f: (
         st.builds(
@@ -185,7 +187,7 @@ SPACE_REQUEST = FAMILY.flatmap(
             ring(f),
             span(f).map(lambda addresses: (addresses,)),
             st.just(1),
-            NEED,
+            NEED | st.sampled_from([Need.REFILL, Need.HEADROOM]),
             TEXT,
         )
     )
@@ -277,9 +279,7 @@ MESSAGES: dict[type, st.SearchStrategy[Message]] = {
         lambda f: st.builds(transfer.Grant, U64, U64, ring(f), runs(f), *CONTENTS)
     ),
     transfer.GrantAck: st.builds(transfer.GrantAck, U64),
-    transfer.SpaceRefusal: st.builds(
-        transfer.SpaceRefusal, U64, st.sampled_from(RefusalReason), st.none() | ALLOCATION
-    ),
+    transfer.SpaceRefusal: st.builds(transfer.SpaceRefusal, U64, REASON, st.none() | ALLOCATION),
     transfer.LeaveNotice: st.builds(transfer.LeaveNotice, U64),
     transfer.LeaveNoticeAck: st.builds(transfer.LeaveNoticeAck, U64, st.booleans()),
     transfer.LeaveCancelled: st.builds(transfer.LeaveCancelled, U64),
@@ -1061,3 +1061,35 @@ def test_encoding_in_advance_gives_the_same_encoding(count: int, steps: int) -> 
 
     assert len([*fields.encode_in_advance(kept, 3)]) == steps
     assert command_codec.encode(decisions.Command((), (), (), kept=kept)) == expected
+
+
+def _request(size: int, need: Need) -> transfer.SpaceRequest:
+    return transfer.SpaceRequest(7, "pods", RingId("default", Family.V4), (), size, need)
+
+
+@pytest.mark.parametrize(
+    ("sent", "released", "received"),
+    [
+        (
+            _request(1, Need.HEADROOM),
+            "9a0707a4706f647392a764656661756c7404900200a0c2a0",
+            _request(1, Need.HEADROOM),
+        ),
+        (
+            _request(2, Need.REFILL),
+            "9a0707a4706f647392a764656661756c7404900100a0c2a0",
+            _request(1, Need.REFILL),
+        ),
+        (
+            transfer.SpaceRefusal(7, RefusalReason.NOT_SELECTED),
+            "940a0703c0",
+            transfer.SpaceRefusal(7, RefusalReason.NOT_READY),
+        ),
+    ],
+)
+def test_headroom_keeps_its_released_encoding(sent: Message, released: str, received: Message) -> None:
+    """Requests and refusals of headroom have the bytes of 0.9.0, and no refill is mistaken for one."""
+    header = Header(bytes(8), Peer("a", 1), Endpoint("a", 1), codec.WIRE_VERSION)
+
+    assert codec.encode_message(sent).hex() == released
+    assert codec.decode_packet(codec.encode_packet(header, [sent])) == (header, (received,))

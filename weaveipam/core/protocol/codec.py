@@ -238,6 +238,36 @@ assert set(_RECORDS.values()) == set(get_args(Record)), "every record has a tag"
 _RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(omits_defaults=True))
 
 
+_HEADROOM_SIZE = 2
+"""The size that marks a refill as a request for headroom on the wire."""
+
+
+def _to_wire(message: Message) -> Message:
+    """
+    Replaces the values that wire version 5 lacks.
+
+    COMPAT(0.9.0, running): that release cannot read `Need.HEADROOM` or `RefusalReason.NOT_SELECTED`.
+    """
+    if type(message) is transfer.SpaceRequest:
+        if message.need is transfer.Need.HEADROOM:
+            return replace(message, need=transfer.Need.REFILL, size=_HEADROOM_SIZE)
+        if (message.need, message.size) == (transfer.Need.REFILL, _HEADROOM_SIZE):
+            return replace(message, size=1)  # the donor prefers a whole block of two anyway
+    if type(message) is transfer.SpaceRefusal and message.reason is transfer.RefusalReason.NOT_SELECTED:
+        # With `NONE_FREE`, the requester would count the donor among the nodes that share the pool.
+        return replace(message, reason=transfer.RefusalReason.NOT_READY)
+    return message
+
+
+def _from_wire(message: Message) -> Message:
+    """Restores a request for headroom that `_to_wire` has encoded as a refill."""
+    if type(message) is not transfer.SpaceRequest:
+        return message
+    if (message.need, message.size) == (transfer.Need.REFILL, _HEADROOM_SIZE):
+        return replace(message, need=transfer.Need.HEADROOM, size=1)
+    return message
+
+
 def _pack(value: Any) -> bytes:
     packed: bytes = msgpack.packb(value)
     return packed
@@ -396,7 +426,7 @@ class PacketCodec:
         if tag is None:
             return b""
         try:
-            return _pack([tag, *self._codecs[tag].encode(message)])
+            return _pack([tag, *self._codecs[tag].encode(_to_wire(message))])
         except UnencodableError:
             return b""
 
@@ -406,7 +436,7 @@ class PacketCodec:
         if type(tag) is not int:
             raise ValueError("a message is not an array with a tag")
         codec = self._codecs.get(tag)
-        return None if codec is None else codec.decode(tuple(fields))
+        return None if codec is None else _from_wire(codec.decode(tuple(fields)))
 
 
 class Wire:

@@ -237,9 +237,9 @@ class Donor:
                 pool_space, request.within, home, self._local.rings[request.ring], self._local.me, requester
             )
         watermark = self._local.settings.watermark(pool_space.owned, pool_space.size)
-        if request.is_for_headroom and self.headroom.is_for_other_nodes(pool_slice):
+        if request.need is Need.HEADROOM and self.headroom.is_for_other_nodes(pool_slice):
             return select_block(pool_space, home, pool_space.owned)
-        if request.is_for_headroom and self.headroom.applies_to(pool_slice):
+        if request.need is Need.HEADROOM and self.headroom.applies_to(pool_slice):
             theirs = [run.range for run in self.headroom.runs_in(pool_slice) if run.owner == requester]
             spare = count_spare(pool_space, sum(addresses.size for addresses in theirs), watermark)
             return select_block(pool_space, home, spare, theirs)
@@ -337,8 +337,8 @@ class Donor:
 
     def _explain_refusal(self, pool_slice: PoolSlice, request: SpaceRequest) -> RefusalReason:
         """Returns the reason why this daemon has no addresses for a request."""
-        if request.is_for_headroom and self.headroom.is_for_other_nodes(pool_slice):
-            return RefusalReason.NOT_READY  # with `NONE_FREE`, it would count as one of the pool's members
+        if request.need is Need.HEADROOM and self.headroom.is_for_other_nodes(pool_slice):
+            return RefusalReason.NOT_SELECTED
         return RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
 
     def _all_in_use(self, request: SpaceRequest) -> bool:

@@ -50,12 +50,12 @@ class DonorChoice:
         free addresses for one. A refill's `rich` members come first, and may come again for a smaller grant.
         """
         query = search.query
-        may_gather = query.matches_any_address or search.is_for_headroom
-        rich = self._rich_donors(query) if may_gather and self.headroom.is_lacking(query.pool_slice) else []
+        is_poor = query.matches_any_address and self.headroom.is_lacking(query.pool_slice)
+        rich = self._rich_donors(query) if is_poor else []
         if search.need is not Need.REFILL:
             return [*dict.fromkeys((*rich, *self._donors_by_hints(search)))]
         search.rich = set(rich)
-        return rich if search.is_for_headroom else [*rich, *self._donors_by_hints(search)]
+        return rich if query.is_for_headroom else [*rich, *self._donors_by_hints(search)]
 
     def _rich_donors(self, query: SpaceQuery) -> list[Peer]:
         """Returns a few members that may spare headroom. One that has declined needs a promising hint."""
@@ -95,7 +95,7 @@ class DonorChoice:
     def size(self, search: Search) -> int:
         """Returns how many addresses to request. With `block_size`, a whole block is tried first."""
         size, block = search.query.size, self._local.pools.spaces[search.query.pool_slice].block
-        if search.accepts_partial or search.query.within or search.is_for_headroom:
+        if search.accepts_partial or search.query.within:
             return size
         return max(size, block)
 

@@ -17,7 +17,6 @@ from collections import Counter
 from collections.abc import Collection, Iterator
 
 from ring.ring import Peer, Run
-from weaveipam.core.protocol.messages.transfer import HEADROOM_REQUEST_SIZE
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.state.home_ranges import HomeRanges, only_host, selects_node
 from weaveipam.core.state.local_state import LocalState
@@ -87,8 +86,6 @@ class Headroom:
         """Returns whether a slice belongs to an ordinary pod pool, which has no ownership rule of its own."""
         pool, pool_space = self._local.pools[pool_slice.pool], self._local.pools.spaces[pool_slice]
         if pool_slice.reserved or pool.holds_services or pool.holds_machines or pool.kind:
-            return False
-        if pool_space.block == HEADROOM_REQUEST_SIZE:  # its ordinary refills have that size
             return False
         return not (
             pool_space.sequential or pool.per_node or pool.is_derived or only_host(pool.node_selector)

@@ -17,7 +17,6 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import SendMessage, Step
 from weaveipam.core.protocol.messages.transfer import (
     Grant,
-    Need,
     PieceAvailability,
     PieceRequest,
     PieceSurvey,
@@ -165,7 +164,7 @@ class PeerRequests:
 
     def _timeout_s(self, message: PeerMessage) -> float:
         """Returns the seconds to wait for a response."""
-        is_refill = isinstance(message, SpaceRequest) and message.need is Need.REFILL
+        is_refill = isinstance(message, SpaceRequest) and message.need.is_prefetch
         factor = REFILL_TIMEOUT_FACTOR if is_refill else 1
         return factor * self._local.settings.donor_timeout_s + self.round_trip_s
 

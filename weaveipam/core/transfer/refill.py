@@ -25,7 +25,7 @@ from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.headroom import Headroom
 from weaveipam.core.transfer.leave import Leaver
-from weaveipam.core.transfer.space_query import SpaceQuery, headroom_query
+from weaveipam.core.transfer.space_query import SpaceQuery
 
 REFILL_DOUBLINGS_MAX = 4
 """The maximum number of times that the backoff doubles while no daemon has addresses to spare."""
@@ -89,7 +89,7 @@ class Refiller:
         """
         members, turns = 1 + self._membership.alive_count, self._headroom_turns
         window_s = self._local.settings.turns_s(members)
-        if query == headroom_query(query.pool_slice):
+        if query.is_for_headroom:
             window_s = min(window_s, self._local.settings.headroom_turn_s * members * (1 + len(turns)))
             return turns.setdefault(query.pool_slice, now + window_s * self._rng.random())
         if self._stagger_ends_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
@@ -117,7 +117,7 @@ class Refiller:
         if self._is_low(pool_slice):
             queries.append(SpaceQuery(pool_slice, (), 1))
         elif self._headroom.is_lacking(pool_slice):
-            queries.append(headroom_query(pool_slice))
+            queries.append(SpaceQuery(pool_slice, (), 1, is_for_headroom=True))
         else:
             self._headroom_turns.pop(pool_slice, None)
         home = self._home_ranges.of(pool_slice)

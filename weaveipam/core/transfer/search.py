@@ -18,14 +18,7 @@ from random import Random
 
 from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step
-from weaveipam.core.protocol.messages.transfer import (
-    HEADROOM_REQUEST_SIZE,
-    Grant,
-    Need,
-    RefusalReason,
-    SpaceRefusal,
-    SpaceRequest,
-)
+from weaveipam.core.protocol.messages.transfer import Grant, Need, RefusalReason, SpaceRefusal, SpaceRequest
 from weaveipam.core.retry import Retry
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
@@ -43,7 +36,7 @@ ATTEMPTS_MAX = 6
 
 
 def _asks_for_headroom(message: PeerMessage) -> bool:
-    return isinstance(message, SpaceRequest) and message.is_for_headroom
+    return isinstance(message, SpaceRequest) and message.need is Need.HEADROOM
 
 
 class Searches:
@@ -265,14 +258,14 @@ class Searches:
 
     def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
         """Asks an owner on behalf of the waiting clients. Returns no steps if the owner is unreachable."""
-        query, size = search.query, self._donors.size(search)
+        query, size, need = search.query, self._donors.size(search), search.need
         if owner in search.rich:
             search.rich.remove(owner)
-            size = HEADROOM_REQUEST_SIZE
+            size, need = 1, Need.HEADROOM
         clients = self._waiting.of_query(query) if query.within else []
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)
         pool, ring = query.pool_slice.pool, query.pool_slice.ring
-        request = SpaceRequest(0, pool, ring, query.within, size, search.need, durable=durable)
+        request = SpaceRequest(0, pool, ring, query.within, size, need, durable=durable)
         sent = self._requests.ask(self, query, owner, request, now, tries=1)
         if not sent:
             return []

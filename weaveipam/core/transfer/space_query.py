@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ring.address import Range
 from ring.ring import Peer
-from weaveipam.core.protocol.messages.transfer import HEADROOM_REQUEST_SIZE, Need, RefusalReason
+from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.pools import PoolSlice
 
@@ -32,16 +32,13 @@ class SpaceQuery(NamedTuple):
     """The ranges in which the addresses must lie, or empty for anywhere in the pool slice."""
     size: int
     """The number of addresses in the aligned block that is needed, a power of two."""
+    is_for_headroom: bool = False
+    """Whether this is the refill that gathers headroom (see `headroom`), which no client ever shares."""
 
     @property
     def matches_any_address(self) -> bool:
         """Whether any single address of the pool slice satisfies the query."""
         return self.size == 1 and not self.within
-
-
-def headroom_query(pool_slice: PoolSlice) -> SpaceQuery:
-    """Returns the query of the refill that gathers headroom; see `headroom`."""
-    return SpaceQuery(pool_slice, (), HEADROOM_REQUEST_SIZE)
 
 
 def may_satisfy(ring: RingId, gained: Range, query: SpaceQuery) -> bool:
@@ -99,11 +96,6 @@ class Search:
     """For a refill, whether a client's search for the same query has failed since the refill last ran."""
     best_candidate: tuple[Range, int] | None = None
     """The candidate block with the most free addresses, and the number of those addresses."""
-
-    @property
-    def is_for_headroom(self) -> bool:
-        """Whether this is the refill that gathers headroom."""
-        return self.need is Need.REFILL and self.query == headroom_query(self.query.pool_slice)
 
     def begin_round(self, owners: Iterable[Peer], merge_count: int) -> None:
         """Starts a round that asks `owners` in order. `merge_count` counts the ring's changes so far."""

@@ -27,16 +27,10 @@ from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, Rin
 
 PIECES_MAX = 24
 """The most ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
-HEADROOM_REQUEST_SIZE = 2
-"""
-The `size` of a refill whose sender owns too few addresses to fill its node during a partition.
-
-COMPAT(0.8.0, running): that release serves it as an ordinary refill, whereas it could not read a new `Need`.
-"""
 
 
 class Need(IntEnum):
-    """How urgently a daemon needs addresses. Except for `DRY_RUN`, a higher need makes a donor grant more."""
+    """Why a daemon requests addresses, which determines how generous the donor is."""
 
     REFILL = 0
     """The requester is running low. The donor grants addresses only if it has plenty."""
@@ -46,6 +40,13 @@ class Need(IntEnum):
     """A client is waiting, and no member has a free address. The donor also grants cooling addresses."""
     DRY_RUN = 3
     """The donor grants nothing, and reports in `PieceAvailability` what it would grant for `FREE`."""
+    HEADROOM = 4
+    """The requester could not fill its node during a partition. Only a much richer donor grants addresses."""
+
+    @property
+    def is_prefetch(self) -> bool:
+        """Whether the requester wants addresses in advance, so that no client is waiting for them."""
+        return self in {Need.REFILL, Need.HEADROOM}
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,11 +78,6 @@ class SpaceRequest:
     """If the request is for a cluster-wide key, whether to make the key's existing allocation durable."""
     name: str = ""
     """The sticky name of `key`. If the range is only reserved for that name at the owner, it is granted."""
-
-    @property
-    def is_for_headroom(self) -> bool:
-        """Whether only a member that owns much more than the sender should grant addresses."""
-        return self.need is Need.REFILL and self.size == HEADROOM_REQUEST_SIZE
 
     def is_consistent(self) -> bool:
         """Returns whether the block is valid for the family, and a `key` comes with at most one range."""
@@ -131,6 +127,8 @@ class RefusalReason(IntEnum):
     TAKEN = 2
     """All addresses in `within` are allocated."""
     NOT_READY = 3
+    NOT_SELECTED = 4
+    """The donor has no headroom to spare, and needs no share of the pool, which is for other nodes."""
 
 
 @dataclass(frozen=True, slots=True)

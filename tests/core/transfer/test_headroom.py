@@ -10,6 +10,7 @@ import pytest
 from ring.address import Family
 from support.cluster import Cluster, messages, pool
 from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
+from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.remote import GetReport, PoolCount
@@ -188,3 +189,14 @@ def test_a_cordoned_daemon_gathers_only_afterwards() -> None:
     cluster.run(QUIET_S)
 
     assert share(cluster, "b").free >= 128
+
+
+def test_a_daemon_that_was_just_cut_off_uses_its_addresses_in_cooldown() -> None:
+    """A pod gets a released address at its deadline, although the search has not tried all members yet."""
+    cluster = form("abcdefgh", pool("pods", "10.0.0.0/24"))
+    cluster.cut.add("a")
+    first, *_ = start_pods(cluster, "a", share(cluster, "a").free)
+    (released,) = cluster.answer("a", Release(key=first)).allocations
+
+    assert isinstance(cluster.answer("a", Allocate("impatient", wait_s=0)), Refusal)
+    assert cluster.allocate("a", "replacement").addresses == released.addresses

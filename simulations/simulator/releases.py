@@ -19,14 +19,14 @@ Release: TypeAlias = Literal["older", "newer"]
 _SINCE = {
     **SCHEMA.since,
     "PingRequest": WIRE_VERSION + 1,
-    "Ping.hints": WIRE_VERSION + 1,
     "Ping.stream": WIRE_VERSION + 1,
     "Ack.hints": WIRE_VERSION + 1,
 }
 """
 The wire version that introduces each message or field.
 
-The last four entries really exist already. Declaring them as new hides them from the older release.
+The last three entries really exist already. Declaring them as new hides them from the older release, which
+must still satisfy all checkers. So `Ping.hints` stays visible, because refills depend on free-space hints.
 """
 
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from support.cluster import Cluster, MakeCluster, MakePool, messages
+from weaveipam.core.protocol.messages.anti_entropy import Ownership, RingShare
 from weaveipam.core.protocol.messages.names import NameAction, NameReply, NameRequest
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, GetAllocations, Release, Want
@@ -339,3 +340,28 @@ def test_a_removal_keeps_only_the_later_allocation_of_a_key(three: Cluster) -> N
 
     kept = [(each.key, each.addresses) for each in allocations(three, "ab").values()]
     assert kept == [("vm", latest.addresses)]
+
+
+@pytest.mark.slow
+def test_an_heir_with_an_outdated_ring_knows_whose_key_it_inherits(
+    cluster: MakeCluster, make_pool: MakePool
+) -> None:
+    """If a donor and its receiver are removed together, an heir that missed the transfer knows the holder."""
+    made = cluster()
+    made.form("abcde", make_pool("p", "10.0.0.0/24"))
+    made.run(10)
+    address = made.allocate("d", "pod").addresses[0]
+    made.answer("d", Release("pod"))
+    made.drop = lambda _name, send: (
+        send.target.host == "b" and any(isinstance(each, Ownership | RingShare) for each in messages(send))
+    )
+    made.allocate("e", "vm", replace(VM, wants=(Want(family=address.family, within=(address.range,)),)))
+    made.run(2)
+    made.crash("d")
+    made.crash("e")
+    made.run(10)
+
+    made.answer("a", RemovePeers(("d", "e")))
+    made.run(20)
+
+    assert dict(allocations(made, "b")["b", "vm"].labels)[KEPT_FROM_LABEL] == "e"

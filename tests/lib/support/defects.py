@@ -31,6 +31,7 @@ from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.electors import _choose
 from weaveipam.core.decisions.housekeeping import Housekeeping
+from weaveipam.core.decisions.inheritance import former_holders
 from weaveipam.core.decisions.names import orphaned_allocations
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.forming.seeds import Seeds
@@ -693,6 +694,15 @@ DEFECTS = (
         caught_by="records",
         seed=1,
         scenario="records-heir-removed",
+    ),
+    defect(
+        "heir-guesses-origin",
+        "An heir that has missed several removals takes a key's node from its outdated ring.",
+        Mutation(former_holders, "by_decision.get(taken.token.generation, removed)", "removed"),
+        caught_by="records",
+        seed=1,
+        scenario="records-heir-rolled-back",
+        nodes=5,
     ),
     defect(
         "recalled-key-has-no-receipt",

@@ -30,8 +30,8 @@ from ring.address import union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.core.decisions.adoption import Adoption
 from weaveipam.core.decisions.inheritance import (
+    former_holders,
     gained_ranges,
-    holder_names,
     inherited_allocations,
     keep_newest,
     possibly_outdated,
@@ -586,9 +586,10 @@ class Acceptor:
         for peer in sorted(donors.intersection(removed)):
             follow_up += forget_departed(self._local, peer, now)
         # Adopt the allocations that the decision has preserved. `inheritance.py` describes these steps.
-        inherited, deletions = keep_newest(self._local, inherited, from_disk, owners_before, removed, now)
-        holders = holder_names(self._local, inherited, owners_before, removed)
-        follow_up += [*deletions, *self.adoption.begin(state.config, holders, gained, now)]
+        holders = former_holders(inherited, state.config, owners_before, removed)
+        inherited, deletions = keep_newest(self._local, inherited, from_disk, holders, now)
+        holder_names = {index: holders.get(index, self.me).name for index in inherited}
+        follow_up += [*deletions, *self.adoption.begin(state.config, holder_names, gained, now)]
         # These writes must be atomic with the decision, because nothing would repeat them after a crash.
         writes += [step for step in follow_up if isinstance(step, Persist)]
         other_steps = [step for step in follow_up if not isinstance(step, Persist)]

@@ -8,12 +8,13 @@ it. The electors store a record of each, under the first address of the allocati
 
 A decision that removes a member preserves these allocations. It lists them in `ClusterConfig.still_kept`, and
 assigns their addresses to a remaining member, the *heir*. When `Acceptor` applies the decision, it uses this
-module in four steps:
+module in five steps:
 
 1. `gained_ranges` finds the addresses that this daemon has gained.
 2. `inherited_allocations` selects the preserved allocations within those addresses.
-3. `keep_newest` resolves conflicts with this daemon's own disk.
-4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
+3. `former_holders` finds the removed member that had each of them.
+4. `keep_newest` resolves conflicts with this daemon's own disk.
+5. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
 
 Conflicts can arise if the removed member is an earlier identity of this daemon, for example after the disk
 was restored from a snapshot.
@@ -26,6 +27,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from ring.address import Family, Range, union
 from ring.ring import EMPTY, Peer, Ring
+from weaveipam.core.protocol.decisions import ClusterConfig
 from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, RingId, by_ring
@@ -82,6 +84,46 @@ def inherited_allocations(
     return inherited
 
 
+def former_holders(
+    inherited: Mapping[int, Allocation],
+    config: ClusterConfig,
+    owners: Mapping[RingId, Ring],
+    removed: Sequence[Peer],
+) -> dict[int, Peer]:
+    """
+    Returns the removed member that had each inherited allocation, under the same index as in `inherited`.
+
+    The heir's ring cannot tell, because it may lack the last transfers to the removed members. Instead, the
+    address's generation identifies the decision that took it, which matters if the heir has missed several.
+    A decision that removes several nodes labels each allocation with its node (`orphaned_allocations`).
+
+    Args:
+        inherited: The result of `inherited_allocations`.
+        config: The configuration after the decision.
+        owners: The rings before the decision.
+        removed: The members that this daemon has just learned to be removed. If empty, so is the result.
+    """
+    if len(removed) <= 1 or not inherited:
+        return dict.fromkeys(inherited, removed[0]) if removed else {}
+    stated = config.statement_rings
+    by_decision: dict[int, list[Peer]] = {}
+    for number, peer in config.removed:
+        by_decision.setdefault(number, []).append(peer)
+
+    def find_holder(allocation: Allocation) -> Peer:
+        ring, address = record_place(allocation)
+        taken = stated.get(ring, EMPTY).at(address.start)
+        candidates = removed if taken is None else by_decision.get(taken.token.generation, removed)
+        origin = inherited_from(allocation)
+        labelled = [peer for peer in candidates if peer.name == origin]
+        # COMPAT(0.9.0, stored): decisions of that release do not label a removed member's own allocations.
+        run = owners.get(ring, EMPTY).at(address.start)
+        last_known = [] if run is None else [peer for peer in (run.owner, run.author) if peer in candidates]
+        return (labelled or last_known or candidates)[0]
+
+    return {index: find_holder(allocation) for index, allocation in inherited.items()}
+
+
 def possibly_outdated(local: LocalState) -> frozenset[Allocation]:
     """
     Returns the allocations that an earlier identity may have made, and released since.
@@ -95,8 +137,7 @@ def keep_newest(
     local: LocalState,
     inherited: dict[int, Allocation],
     from_disk: Collection[Allocation],
-    owners: Mapping[RingId, Ring],
-    removed: Sequence[Peer],
+    holders: Mapping[int, Peer],
     now: float,
 ) -> tuple[dict[int, Allocation], list[Step]]:
     """
@@ -110,8 +151,7 @@ def keep_newest(
         local: The state of this daemon, after the decision.
         inherited: The result of `inherited_allocations`.
         from_disk: The result of `possibly_outdated` before the decision.
-        owners: The rings before the decision.
-        removed: The members that the decision has removed.
+        holders: The result of `former_holders`.
         now: Seconds on the monotonic clock.
 
     Returns:
@@ -134,32 +174,13 @@ def keep_newest(
     adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
     for index, record in inherited.items():
-        if local.is_earlier(_former_holder(record, owners, removed)) or _is_stored(local, record):
+        if local.is_earlier(holders.get(index)) or _is_stored(local, record):
             newest, changes = apply_newest(local, record, is_comparable, now)
             steps += changes
             if newest is Newest.DISK:
                 continue  # the reconciliation of the gained addresses ends the record
         adopted[index] = record
     return adopted, steps
-
-
-def holder_names(
-    local: LocalState,
-    inherited: Mapping[int, Allocation],
-    owners: Mapping[RingId, Ring],
-    removed: Sequence[Peer],
-) -> dict[int, str]:
-    """
-    Returns the name of the member that had each inherited allocation, under the same index as in `inherited`.
-
-    `owners` are the rings before the decision, and `removed` are the members that the decision has removed.
-    """
-    if len(removed) == 1:
-        return dict.fromkeys(inherited, removed[0].name)
-    return {
-        index: (_former_holder(allocation, owners, removed) or local.me).name
-        for index, allocation in inherited.items()
-    }
 
 
 def inherit(local: LocalState, inherited: Iterable[tuple[Allocation, str]], now: float) -> list[Step]:
@@ -211,20 +232,3 @@ def _is_stored(local: LocalState, allocation: Allocation) -> bool:
         return is_already_here(local, allocation)
     ring, address = record_place(allocation)
     return is_same(local.allocations.at(ring, address.start), allocation)
-
-
-def _former_holder(
-    allocation: Allocation, owners: Mapping[RingId, Ring], removed: Sequence[Peer]
-) -> Peer | None:
-    """
-    Returns the removed member that had an allocation, or None if `removed` is empty.
-
-    If several members were removed, it prefers the owner of the allocation's address in the rings `owners`,
-    then the author of that statement, and finally the first removed member.
-    """
-    if len(removed) == 1:
-        return removed[0]
-    ring, address = record_place(allocation)
-    run = owners.get(ring, EMPTY).at(address.start)
-    candidates = () if run is None else (run.owner, run.author)
-    return next((peer for peer in (*candidates, *removed) if peer in removed), None)

@@ -109,8 +109,10 @@ def orphaned_allocations(
 
     If a release has not reached the electors, two records can contain the same address or the same key. The
     later record then wins. An allocation that the removed member had itself inherited is labelled with its
-    origin, because the decision carries only the allocation, and not its record.
+    origin, because the decision carries only the allocation, and not its record. If several nodes are
+    removed, their own allocations are labelled too, because an heir's ring may not show who had them.
     """
+    has_several_nodes = len({peer.name for peer in removed}) > 1
     candidates: list[_Orphan] = []
     for record in records:
         run = rings.get(record.ring, EMPTY).at(record.address.start)
@@ -124,6 +126,8 @@ def orphaned_allocations(
             origin = run.owner if record.origin == run.owner.name else None
             is_own = record.origin in {"", run.owner.name, run.author.name}
             kept = record.kept if is_own else as_inherited(record.kept, record.origin)
+            if has_several_nodes and not kept.is_idle:
+                kept = as_inherited(kept, run.owner.name if run.owner in removed else run.author.name)
             candidates.append(_Orphan(kept, run.token == record.token, origin))
     candidates = _without_reallocated_keys(candidates)
     allocations = [orphan.allocation for orphan in candidates]

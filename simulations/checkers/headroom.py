@@ -1,7 +1,7 @@
 """
 Checks that every daemon of a quiet cluster could fill its node during a network partition.
 
-In each ordinary pool from which a daemon serves pods, it must have 128 free addresses or own half of an even
+In each ordinary pool from which a daemon serves pods, it must have 256 free addresses or own half of an even
 share, unless no member with more than an even share can spare any. A member can spare addresses if half of
 its own are free. Pools with fewer than 64 addresses per member are exempt.
 """
@@ -18,7 +18,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Order, Pool, RingId
 from weaveipam.core.state.home_ranges import only_host, selects_node
 from weaveipam.core.state.pools import Pools, PoolSpace
 
-FREE_MIN = 128
+FREE_MIN = 256
 EVEN_SHARE_MIN = 64
 
 
@@ -72,7 +72,7 @@ class Headroom:
             name
             for name, view in views.items()
             if name not in self._with_ranges and owned[view.identity] > most_share
-            if _can_spare(view, pool.name, owned[view.identity], space.block)
+            if 2 * view.free[pool.name] >= owned[view.identity]
         ]
         if least_share < EVEN_SHARE_MIN or not donors:
             return
@@ -102,9 +102,3 @@ def _serves_pods(view: View, pool: Pool) -> bool:
     return pool.network == DEFAULT_NETWORK and not (
         pool.manual or pool.namespace_selector or pool.pod_selector
     )
-
-
-def _can_spare(view: View, pool: str, owned: int, block: int) -> bool:
-    """With blocks, a whole one must be free, but each used address and each end of a range can split one."""
-    ends = 2 * sum(run.owner == view.identity for runs in view.rings.values() for run in runs)
-    return view.free[pool] >= max(owned / 2, block * (1 + owned - view.free[pool] + ends))

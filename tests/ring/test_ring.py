@@ -239,8 +239,20 @@ def test_take_over_leaves_few_runs_of_one_removed_member() -> None:
     assert run.owner in (peers[49], peers[51])
 
 
+@pytest.mark.parametrize(("gone", "heir"), [((2,), 3), ((5,), 4), ((0, 1), 2), ((4, 5), 6)])
+def test_take_over_prefers_the_longest_common_prefix(gone: tuple[int, ...], heir: int) -> None:
+    """A range goes to the neighbour with which it can form a larger CIDR, even if that one owns more."""
+    peers = [Peer(f"n{number}", 1) for number in range(8)]
+    shares = [Run(8 * at, 8 * at + 8, Token(0, 0), peer, peer) for at, peer in enumerate(peers)]
+    ring = Ring.of([*shares, Run(64, 256, Token(0, 0), peers[heir], peers[heir])])
+    removed = [peers[at] for at in gone]
+
+    (run,) = take_over(ring, removed, [peer for peer in peers if peer not in removed], 1)
+    assert run.owner == peers[heir]
+
+
 def test_take_over_shares_what_most_owned() -> None:
-    """If most members are removed, the others get about equal parts."""
+    """If most members are removed, no other member ends up with more than twice the average."""
     peers = [Peer(f"n{number:03}", 1) for number in range(100)]
     ring = Ring.of(Run(8 * at, 8 * at + 8, Token(0, 0), peer, peer) for at, peer in enumerate(peers))
     receivers = peers[::10]
@@ -251,7 +263,6 @@ def test_take_over_shares_what_most_owned() -> None:
     }
 
     assert 800 == sum(sizes.values())
-    assert min(sizes.values()) >= 40
     assert max(sizes.values()) <= 160
 
 

@@ -9,9 +9,10 @@ import pytest
 
 from ring.address import Family, Range, format_address
 from ring.ring import Peer, Run, Token
-from support.cluster import Cluster
+from support.cluster import Cluster, messages
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
+from weaveipam.core.protocol.messages.transfer import Grant
 from weaveipam.core.protocol.messages.voting import AdmissionRequest
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests import Reason, Refusal
@@ -131,10 +132,13 @@ def test_an_address_in_use_comes_back_to_its_users_daemon(three: Cluster) -> Non
     address = three.ring("a", V4).runs[0].start + 8
     claim(three, "a", "web", address)
     for times, to in enumerate("bc", 1):
+        three.sent.clear()
         take(three, to, address, times)
         three.run(2)
+        sent = (message for name, send in three.sent if name == to for message in messages(send))
+        requested = [message for message in sent if isinstance(message, Grant) and message.request]
         assert [owner(three, name, address) for name in "abc"] == ["a"] * 3
-        assert owner(three, "a", address + 1) == to
+        assert {(run.start, run.size) for grant in requested for run in grant.runs} == {(address, 1)}
     assert [conflicts(three, name) for name in "abc"] == [Conflicts((), (), ())] * 3
     three.answer("a", Release("web"))
     three.run(SETTLED_S)

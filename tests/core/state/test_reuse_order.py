@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pytest
+
 from ring.address import Family, Range
 from ring.space import RECENT_MAX
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.decisions import differences
 from weaveipam.core.protocol.records import Cooled
-from weaveipam.core.protocol.values import Pool, RingId
+from weaveipam.core.protocol.values import MANAGED_BY_LABEL, SERVICES_LABEL, Pool, RingId
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.reuse_order import ReuseOrder
 
-POOL = parse_pool({"name": "lan", "ranges": ["10.0.0.0/23"]})
+POOL = parse_pool({"name": "lan", "ranges": ["10.0.0.0/23"], "manual": True})
+PODS = replace(POOL, manual=False)
 SLICE = PoolSlice("lan", RingId(POOL.network, Family(4)))
 OWNED = range(POOL.ranges[0].range.start + 10, POOL.ranges[0].range.start + 310)
 
@@ -55,14 +61,42 @@ def test_addresses_that_are_no_longer_free_leave_the_order() -> None:
     assert order.note(pools, ()).delete == tuple(record.record_key for record in records[:-1])
 
 
-def test_a_pool_with_blocks_keeps_the_order_too() -> None:
-    """With `block_size`, released addresses come last in their block, both before and after a restart."""
-    pool = parse_pool({"name": "lan", "ranges": ["10.0.0.0/23"], "block_size": "/29"})
-    running, restarted = started(pool), started(pool)
-    write = ReuseOrder().note(running, [(SLICE, Range(at, at + 1)) for at in (OWNED[1], OWNED[0])])
+def test_a_restart_holds_back_only_the_latest_addresses_of_a_pod_pool() -> None:
+    """A restart neither reuses an address too soon, nor moves the pods to addresses that were never used."""
+    restarted = started(PODS)
+    restarted.lose(SLICE.ring, Range(OWNED[128], OWNED.stop))
+    ended = [(SLICE, Range(at, at + 1)) for at in reversed(OWNED[:64])]
+    write = ReuseOrder().note(started(PODS), ended)
     ReuseOrder().restore(restarted, (record for record in write.put if isinstance(record, Cooled)))
 
-    for pools in (running, restarted):
-        pools.lose(SLICE.ring, Range(OWNED[14], OWNED.stop))  # leaves six addresses, and one whole block
-        space = pools.spaces[SLICE].space
-        assert [space.allocate() for _ in range(7)] == [OWNED[index] for index in (2, 3, 4, 5, 1, 0, 6)]
+    space = restarted.spaces[SLICE].space
+    assert [space.allocate() for _ in range(3)] == [OWNED[16], OWNED[15], OWNED[14]]
+
+
+def test_a_pod_pool_fills_its_large_ranges_first() -> None:
+    """Small ranges are used last, so that they become free to merge with their neighbours."""
+    pools, start = Pools([PODS], 30), OWNED.start
+    for first, size in ((0, 2), (10, 8), (30, 64), (100, 128)):
+        pools.gain(SLICE.ring, Range(start + first, start + first + size))
+    space = pools.spaces[SLICE].space
+
+    offsets = [*range(30, 94), *range(100, 228), *range(10, 18), 0, 1]
+    assert [space.allocate() for _ in offsets] == [start + offset for offset in offsets]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        POOL,
+        replace(PODS, labels=((SERVICES_LABEL, "local"),)),
+        replace(PODS, labels=((MANAGED_BY_LABEL, "claims"),)),
+    ],
+    ids=["manual", "services", "machines"],
+)
+def test_only_pod_pools_are_compact(other: Pool) -> None:
+    """Other pools keep their order, and a change of the pool takes effect without a restart."""
+    pools = started(PODS)
+    for before, after in ((PODS, other), (other, PODS)):
+        pools.change((after,), differences((before,), (after,)), ())
+
+        assert pools.spaces[SLICE].space.compact == (after is PODS)

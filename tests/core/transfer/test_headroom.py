@@ -126,6 +126,27 @@ def test_blocks_stay_whole_and_a_node_limit_caps_the_headroom(limit: int | None,
     assert share(cluster, "b").owned == owned
 
 
+def test_blocks_do_not_switch_headroom_off() -> None:
+    """If no donor has a whole block, new daemons gather their headroom in smaller pieces."""
+    cluster = form("a", replace(PODS, block_size=(BlockSize(Family.V4, 26),)))
+    age(cluster, "a")
+
+    join(cluster, "bcd")
+
+    assert min(share(cluster, name).free for name in "bcd") >= 128
+    assert_rests(cluster)
+
+
+def test_a_node_with_512_addresses_can_start_250_pods_alone() -> None:
+    """Headroom also suffices for a kubelet with a raised limit, if the pool is large enough."""
+    cluster = form("a", PODS)
+    age(cluster, "a")
+    join(cluster, "b")
+    cluster.cut.add("b")
+
+    assert len(start_pods(cluster, "b", 250)) == 250
+
+
 def test_only_selected_nodes_share_a_pool() -> None:
     """A pool with 64 addresses per member has 256 for each selected node, and follows the labels."""
     cluster = form("abcdefgh", replace(pool("pods", "10.0.0.0/23"), node_selector="rack=1"))
@@ -169,7 +190,7 @@ def test_unreachable_members_count_until_they_are_removed() -> None:
     join(cluster, "bcde")
     cluster.crash("e")
     cluster.run(QUIET_S)
-    assert share(cluster, "b").owned == 8
+    assert share(cluster, "b").owned == 16
 
     cluster.answer("a", RemovePeers(("e",)))
     cluster.run(QUIET_S)

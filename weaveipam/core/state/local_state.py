@@ -383,8 +383,7 @@ class LocalState:
                 if pool_slice.pool in deleted:
                     continue
                 pool_space = self.pools.spaces[pool_slice]
-                pool_space.space.remove(piece)
-                pool_space.owned -= sum(owned.size for owned in self._received(ring, piece))
+                pool_space.lose(piece)
                 pool_space.used -= sum(
                     loan.range.size for loan in self.allocations.allocated_parts(ring, piece)
                 )

@@ -7,6 +7,7 @@ therefore be out of date, and it counts only if its address is still free.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from operator import attrgetter
 
@@ -30,10 +31,17 @@ class ReuseOrder:
 
     def restore(self, pools: Pools, records: Iterable[Cooled]) -> None:
         """Restores the reuse order from records. Call it after the pools' free space has been filled."""
-        for record in sorted(records, key=attrgetter("number")):
+        areas = [
+            (next(pools.areas_in(record.ring, record.range), None), record)
+            for record in sorted(records, key=attrgetter("number"))
+        ]
+        # Allocations are not counted on disk, so assume one for each later release in the same slice.
+        later = Counter(area[0] for area, _ in areas if area is not None)
+        for area, record in areas:
             self._number = max(self._number, record.number)
-            area = next(pools.areas_in(record.ring, record.range), None)
-            if area is None or not self._put_last(pools, area[0], record):
+            if area is not None:
+                later[area[0]] -= 1
+            if area is None or not self._put_last(pools, area[0], record, age=later[area[0]]):
                 self._unwritten[record.record_key] = None
 
     def withdraw(self, slices: Iterable[PoolSlice]) -> list[Cooled]:
@@ -55,10 +63,10 @@ class ReuseOrder:
         deleted = tuple(key for key, record in changes.items() if record is None)
         return Persist(tuple(filter(None, changes.values())), deleted, Durability.PROCESS)
 
-    def _put_last(self, pools: Pools, pool_slice: PoolSlice, record: Cooled) -> bool:
+    def _put_last(self, pools: Pools, pool_slice: PoolSlice, record: Cooled, age: int = 0) -> bool:
         """Moves an address to the back of the reuse order. Returns False if it is reserved or not free."""
         address = record.range.start
-        if pool_slice.reserved or not pools.spaces[pool_slice].space.put_last(address):
+        if pool_slice.reserved or not pools.spaces[pool_slice].space.put_last(address, age):
             return False
         stored = self._stored.setdefault(pool_slice, {})
         stored.pop(address, None)

@@ -23,8 +23,8 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.pools import PoolSlice
 
-HEADROOM = 128
-"""The free addresses that a daemon gathers, which suffice for the kubelet's default limit of 110 pods."""
+HEADROOM = 256
+"""The free addresses that a daemon gathers, which suffice for a kubelet with a limit of 250 pods."""
 EVEN_SHARE_MIN = 64
 """The smallest even share at which daemons gather headroom. In a tighter pool, addresses follow demand."""
 REFUSALS_KEPT_S = 3600.0

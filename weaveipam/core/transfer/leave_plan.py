@@ -2,7 +2,7 @@
 Chooses which members receive the ranges of a leaving daemon.
 
 `ring.changes.new_owners` picks the receivers just as it does for a removed member: a small range goes to the
-owner of an adjacent range, and a large range is divided.
+owner of the closest range, and a large range is divided.
 
 A grant must contain whole allocations. So all ranges that contain allocations with several addresses go to a
 single member in a single grant.

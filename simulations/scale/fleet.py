@@ -26,7 +26,7 @@ from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.network import Quality
 from simulations.simulator.world.settled_cluster import KNOWN_PEERS, SteadyState
 from simulations.simulator.world.timeline import Timeline
-from simulations.simulator.world.trace import Trace
+from simulations.simulator.world.trace import NullTrace
 from weaveipam.config.pools import parse_pools
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.gossip.seal import SESSION_BYTES, Seal
@@ -78,13 +78,6 @@ class Shape:
     """
     joiners: int = 0
     """The number of additional nodes that the measurement starts."""
-
-
-class _NullTrace(Trace):
-    """A trace that records nothing."""
-
-    def note(self, machine: str, event: str, detail: object = "") -> None:
-        """Discards the event."""
 
 
 class _ThinDisk(Disk):
@@ -201,7 +194,7 @@ class Fleet:
         self._rng = Random(f"{seed}/network")
         self.network = CountingNetwork(self.timeline, self._rng, Quality())
         self.hosts: dict[str, Host] = {}
-        self._trace = _NullTrace(lambda: 0.0)
+        self._trace = NullTrace()
         self._seed = seed
         self._policy = policy
         self._seal = Seal(UNSEALED if shape.loopback else KEYRING, bytes(SESSION_BYTES))

@@ -75,6 +75,16 @@ class Trace:
         return self._hash.hexdigest()
 
 
+class NullTrace(Trace):
+    """A trace that records nothing, which saves time in measurements."""
+
+    def __init__(self) -> None:
+        super().__init__(lambda: 0.0)
+
+    def note(self, machine: str, event: str, detail: object = "") -> None:
+        """Discards the event."""
+
+
 def _to_json(value: object) -> object:
     """Converts a value that JSON cannot encode into one that it can."""
     if isinstance(value, bytes):

@@ -26,6 +26,8 @@ LANDMARKS: Mapping[str, str] = {
     "left": "a daemon transferred all its addresses and left",
     "space-bequeathed": "a leaving daemon transferred addresses",
     "space-spared": "a cordoned daemon transferred addresses that it did not use",
+    "drained": "a cordoned node was drained, and kept the addresses of its DaemonSet pods",
+    "drained-and-deleted": "a drained node was deleted",
     "staying": "a leaving daemon was told to stay",
     "followed": "a key's addresses moved from the daemon that allocated them to another daemon",
     "restart-leaving": "a daemon crashed while leaving, and continued to leave after its restart",

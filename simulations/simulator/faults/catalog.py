@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from simulations.simulator.faults.absence import SURVIVORS_MIN, power_off_machines
 from simulations.simulator.faults.addresses import readdress
+from simulations.simulator.faults.drains import drain_nodes
 from simulations.simulator.faults.host_faults import FaultState, HostSnapshot
 from simulations.simulator.faults.operators import change_pools, use_new_pools
 from simulations.simulator.faults.outages import churn_names, fail_zones, late_return, long_absence
@@ -526,6 +527,7 @@ FAULTS: dict[str, Fault] = {
     "pause": Fault(0.3, _start_pause),
     "leave": Fault(0.3, _start_leave),
     "cordon": Fault(0.3, _start_cordon),
+    "drain": Fault(0.4, drain_nodes),
     "profiles": Fault(0.3, _start_profiles),
     "slow-machine": Fault(0.2, _start_slow_machine),
     "join": Fault(0.4, _start_join),

@@ -364,7 +364,7 @@ class FaultState:
             self.leave_requests.pop(machine.name)
             self.clients.cordoned.discard(machine.name)
             return
-        self.clients.drain(machine)
+        self.clients.drain(machine, evicts_daemon_sets=True)
         if machine.running and not machine.paused:
             machine.ask(self.world.next_request(), Leave(), lambda _result: None)
         self.world.timeline.after(LEAVE_S, self._repeat_leave, machine)

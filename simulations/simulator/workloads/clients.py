@@ -123,6 +123,8 @@ class Client:
     """The TTL that it requests, or None for an allocation that does not expire."""
     lapses: bool = False
     """Whether it will let its allocation expire instead of releasing it."""
+    is_daemon_set: bool = False
+    """Whether it is a DaemonSet pod, which a drain does not evict."""
     allocated_at: float = 0.0
     """The virtual time of its latest successful allocation or renewal."""
     tags: set[str] = field(default_factory=set)
@@ -191,6 +193,12 @@ class Clients:
             client.ttl_s, client.lapses = behaviour.ttl_s, rng.random() < behaviour.lapse
             self.ttl_s_max = max(self.ttl_s_max, behaviour.ttl_s)
         return self._send_first_request(client, options, behaviour)
+
+    def add_daemon_set_pod(self, machine: Machine) -> Client:
+        """Adds a client like `add`, with a plain request. It survives a drain of its machine."""
+        client = self.add(machine, ClientBehaviour())
+        client.is_daemon_set = True
+        return client
 
     def _subnet_want(self, machine: Machine, pool: Pool) -> Want:
         """Returns a `Want` for a machine's own subnet. Subnets are assigned downwards from the pool's end."""
@@ -530,13 +538,12 @@ class Clients:
 
     # Transferred allocations
 
-    def drain(self, machine: Machine) -> None:
-        """Evicts the pods of a machine, except durable clients, and sends no new clients there."""
+    def drain(self, machine: Machine, *, evicts_daemon_sets: bool = False) -> None:
+        """Evicts a machine's pods, except durable clients and DaemonSet pods, and sends no new ones there."""
         self.cordoned.add(machine.name)
-        for client in [
-            client for client in self.active.values() if client.machine is machine and not client.durable
-        ]:
-            self.leave(client)
+        for client in [client for client in self.active.values() if client.machine is machine]:
+            if not client.durable and (evicts_daemon_sets or not client.is_daemon_set):
+                self.leave(client)
 
     def _follow(self, client: Client) -> bool:
         """

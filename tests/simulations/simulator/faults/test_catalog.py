@@ -37,6 +37,7 @@ REACHED: dict[str, tuple[str, ...]] = {
     "readdress": ("member-moved",),
     "remove": ("lost",),
     "off": ("off",),
+    "drain": ("drained", "space-spared"),
     "crash": ("restart-with-resting",),
     "stop": ("restart-with-resting",),
     "pools": ("pool-changed", "pool-conflict", "network-changed"),

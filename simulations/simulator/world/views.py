@@ -10,9 +10,9 @@ one owner in a ring.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
-from ring.address import Range
+from ring.address import Range, blocks, union
 from ring.ring import Run
 from simulations.simulator.facts import Configuration, View
 from simulations.simulator.pools import is_dual_stack, rings_of
@@ -44,6 +44,19 @@ def runs_of(machine: Machine, ring: RingId) -> tuple[Run, ...]:
     """Returns the runs in a daemon's copy of a ring, or none if the daemon belongs to no cluster."""
     response = machine.show(GetRing(ring))
     return response.runs if isinstance(response, RingView) else ()
+
+
+def ranges_by_owner(machine: Machine, ring: RingId) -> dict[str, Sequence[Range]]:
+    """Returns the separate ranges of each owner in a daemon's copy of a ring, by the owner's name."""
+    ranges: dict[str, list[Range]] = {}
+    for run in runs_of(machine, ring):
+        ranges.setdefault(run.owner.name, []).append(run.range)
+    return {owner: union(owned) for owner, owned in ranges.items()}
+
+
+def count_cidrs(ranges: Iterable[Range]) -> int:
+    """Returns the number of CIDRs that cover separate ranges, which is how many routes they need."""
+    return sum(len([*blocks(part)]) for part in ranges)
 
 
 def is_ready(machine: Machine) -> bool:

@@ -43,7 +43,7 @@ def _measurement_names() -> Collection[str]:
 
 
 @examples(
-    "bench                                   # run the published benchmarks (90 minutes)",
+    "bench                                   # run the published benchmarks (two hours)",
     "bench --only cni,ring                   # run only these benchmarks",
     "bench --only ''                         # only regenerate the report",
     "bench --share 0.1 --out /tmp/b.md       # get a rough result in another file",

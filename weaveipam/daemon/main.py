@@ -75,7 +75,7 @@ from weaveipam.daemon.storage.lock import DaemonLock
 from weaveipam.daemon.storage.restored import renew_if_restored
 from weaveipam.daemon.storage.store import STORE_NAME, Opened, Store
 from weaveipam.daemon.tasks import Work, run_in_background, start_task
-from weaveipam.daemon.transport.advertise import AdvertisedEndpoint, keep_endpoint_current
+from weaveipam.daemon.transport.advertise import AdvertisedEndpoint, choose_endpoint, keep_endpoint_current
 from weaveipam.daemon.transport.inbox import Inbox
 from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import ConfigError, WeaveipamError
@@ -343,9 +343,7 @@ async def _open_transport(
 
     transport = await Transport.open(config.bind, inbox.deliver, allow_unassigned=True, on_unresolved=warn)
     stack.push_async_callback(transport.close)
-    advertised = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
-    transport.readdress(is_loopback_only=advertised.is_loopback_only)
-    return transport, advertised
+    return transport, await choose_endpoint(transport, config.advertise, config.join)
 
 
 def _raise_driver_error(error: BaseException | None, reporter: Reporter) -> None:

@@ -42,24 +42,19 @@ def test_a_configured_endpoint_stays(
 
 @pytest.mark.parametrize(
     ("of_node", "host"),
-    [("127.0.0.5", "127.0.0.5"), ("198.51.100.7", "127.0.0.1"), ("::1", "127.0.0.1"), ("", "127.0.0.1")],
+    [("127.0.0.5", "127.0.0.5"), ("::1", "127.0.0.1"), ("", "127.0.0.1")],
 )
 def test_in_a_pod_it_is_the_address_of_the_node(of_node: str, host: str) -> None:
-    """In a pod, the daemon advertises the node's address, if the host has it and the family matches."""
+    """In a pod, the daemon advertises the node's address if the family matches."""
     place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)], {"NODE_ADDRESS": of_node})
 
     assert Endpoint(host, 7) == place.endpoint
 
 
 def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
-    """
-    With a wildcard `bind`, the daemon advertises the source address of the route to its peers.
-
-    The address stays while the host has it, even if the daemon joins other peers.
-    """
-    place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)])
-    place.join = [Endpoint("192.0.2.77", 1)]
-    place.refresh()
+    """With a wildcard `bind`, the route to the first peer of the same family selects the address."""
+    join = [Endpoint("no-such-name.invalid", 1), Endpoint("::1", 1), Endpoint("127.0.0.9", 1)]
+    place = AdvertisedEndpoint(ANY, None, join, {})
 
     assert (Endpoint("127.0.0.1", 7), False, False) == (place.endpoint, place.missing, place.is_loopback_only)
 

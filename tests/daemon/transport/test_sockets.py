@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.transport.sockets import bind, listen_tcp, listen_unix, reachable_endpoint, unlink_unix
+from weaveipam.daemon.transport.sockets import bind, listen_tcp, listen_unix, unlink_unix
 from weaveipam.errors import ConfigError
 
 
@@ -79,37 +79,6 @@ def test_tcp_is_bound_or_refused(host: str) -> None:
             listen_tcp(Endpoint(host, port))
     with pytest.raises(ConfigError, match="cannot serve HTTP"):
         listen_tcp(Endpoint("192.0.2.1", 1))
-
-
-@pytest.mark.parametrize("bound", [Endpoint("10.1.2.3", 5), Endpoint("fd00::1", 5)])
-def test_a_bound_address_is_where_peers_reach_it(bound: Endpoint) -> None:
-    """A daemon that binds to one address advertises it, whichever peers it joins."""
-    assert bound == reachable_endpoint(bound, [Endpoint("127.0.0.1", 1)])
-
-
-def test_behind_a_wildcard_it_is_the_address_towards_the_peers() -> None:
-    """
-    With a wildcard `bind`, the route to the first numeric peer of the same family selects the address.
-
-    Names are not resolved.
-    """
-    join = [Endpoint("no-such-name.invalid", 1), Endpoint("::1", 1), Endpoint("127.0.0.9", 1)]
-
-    assert Endpoint("127.0.0.1", 7) == reachable_endpoint(Endpoint("0.0.0.0", 7), join)  # noqa: S104 - not bound here
-
-
-def test_a_host_that_reaches_nobody_is_told_to_say_it() -> None:
-    """If there is no route to any peer, the error names the flag that sets the address."""
-    with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect(("2001:db8::1", 1))
-        except OSError:
-            pass
-        else:
-            pytest.skip("this host has a way to every IPv6 address")
-
-    with pytest.raises(ConfigError, match="--advertise HOST:PORT"):
-        reachable_endpoint(Endpoint("::", 7), [])
 
 
 @pytest.mark.parametrize(

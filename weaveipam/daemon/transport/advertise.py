@@ -1,8 +1,9 @@
 """
 Chooses the address that this daemon advertises to its peers, and updates it when the host changes.
 
-A daemon that listens on a wildcard address must pick one of the host's addresses to advertise. The host may
-have none at startup, or may lose the chosen one later, so a background task repeats the choice periodically.
+A daemon that listens on a wildcard address must pick one of the host's addresses to advertise. The choice
+depends only on the present host and configuration, and a background task repeats it periodically. History
+only delays a change, so that a restart of a VPN does not move the cluster's traffic to another network.
 """
 
 from __future__ import annotations
@@ -12,7 +13,10 @@ import contextlib
 import ipaddress
 import os
 import socket
-from collections.abc import Callable, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from enum import IntEnum
+from typing import NamedTuple
 
 from weaveipam.config.config import NODE_ADDRESS
 from weaveipam.core.protocol.effects import Report
@@ -20,25 +24,47 @@ from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.settings import SetEndpoint
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.transport.host_addresses import (
+    default_source,
+    interface_of,
     is_local_address,
     pod_network_addresses,
     reachable_addresses,
+    source_towards,
 )
-from weaveipam.daemon.transport.sockets import reachable_endpoint
+from weaveipam.daemon.transport.resolve import numeric_family
 from weaveipam.daemon.transport.transport import Transport
-from weaveipam.errors import ConfigError
 
 CHECK_INTERVAL_S = 1.0
-"""Seconds between two checks of the host's addresses. A check takes about 0.02 ms."""
+"""Seconds between two checks of the host's addresses. Usually a check only looks up one or two routes."""
+GRACE_S = 60.0
+"""Seconds for which the daemon waits for its address or route to return, before it takes a worse address."""
+_FIRST_LOOKUP_S = 1.0
+"""Seconds for which a starting daemon waits for the names in `join`. It must also start without DNS."""
+
+
+class _Origin(IntEnum):
+    """Why an address is a candidate. A lower value is preferred."""
+
+    NODE = 0
+    """It is `NODE_ADDRESS`. Virtual machines often have a first interface with one address on every host."""
+    ROUTE_TO_PEERS = 1
+    DEFAULT_ROUTE = 2
+    ANY_INTERFACE = 3
+    LOOPBACK = 4
+
+
+class _Candidate(NamedTuple):
+    host: str
+    origin: _Origin
 
 
 class AdvertisedEndpoint:
     """
     The endpoint that a daemon advertises to its peers.
 
-    An endpoint that is specified with `--advertise` or `--bind` never changes. An automatically chosen
-    endpoint is replaced when the host loses its address and has another one, or when the routing table starts
-    to offer a better address than a fallback.
+    An endpoint that is specified with `--advertise` or `--bind` never changes. Otherwise a preferred address
+    replaces the current one immediately, and so does a new address of the same interface, as from DHCP. Any
+    other change waits for `GRACE_S`.
 
     Args:
         bound: The endpoint on which the daemon listens.
@@ -46,6 +72,8 @@ class AdvertisedEndpoint:
         join: The peers to join. The source address of the host's route to them is preferred.
         environ: The process environment. In a pod, `NODE_ADDRESS` holds the node's address, which takes
             precedence over all other candidates.
+        addresses_of: Returns the known addresses of a host name in `join`, without blocking.
+        clock: Returns the monotonic time in seconds.
     """
 
     def __init__(
@@ -54,25 +82,41 @@ class AdvertisedEndpoint:
         advertise: Endpoint | None,
         join: Sequence[Endpoint],
         environ: Mapping[str, str] = os.environ,
+        *,
+        addresses_of: Callable[[str], Sequence[str]] = lambda _: (),
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         host = ipaddress.ip_address(bound.host)
-        self._bound = bound
+        self._family = socket.AF_INET if isinstance(host, ipaddress.IPv4Address) else socket.AF_INET6
         self._node_address = _canonical_address(environ.get(NODE_ADDRESS, ""), host.version)
         self._is_configured = advertise is not None or not host.is_unspecified
         self._can_be_missing = advertise is None
-        self._is_preferred = False
-        """
-        Whether the address came from `NODE_ADDRESS` or the routing table. If not, it is only a fallback.
-        """
+        self._addresses_of = addresses_of
+        self._clock = clock
+        self._confirmed_at = clock()
+        """When the advertised address was last the best candidate."""
+        self._interface: str | None = None
+        """The interface that had the advertised address when it was chosen."""
         self.join = join
         """The peers to join. A configuration reload can replace them."""
         self.is_service_address: Callable[[str], bool] = lambda _: False
         """Returns whether an address is a Service address, which can move away and is never advertised."""
-        self.is_loopback_only = not self._is_configured
-        """Whether the host has only had loopback addresses so far, so that no other host can reach it."""
-        loopback = "127.0.0.1" if isinstance(host, ipaddress.IPv4Address) else "::1"
-        self.endpoint = advertise or (bound._replace(host=loopback) if self.is_loopback_only else bound)
+        loopback = "127.0.0.1" if self._family == socket.AF_INET else "::1"
+        self._origin = _Origin.NODE if self._node_address else _Origin.LOOPBACK
+        self.endpoint = advertise or bound
+        if not self._is_configured:
+            self.endpoint = bound._replace(host=self._node_address or loopback)
         self.refresh()
+
+    @property
+    def is_loopback_only(self) -> bool:
+        """Whether the host has only had loopback addresses so far, so that no other host can reach it."""
+        return not self._is_configured and self._origin is _Origin.LOOPBACK
+
+    @property
+    def depends_on_names(self) -> bool:
+        """Whether host names in `join` can affect the first choice."""
+        return not self._is_configured and not self._node_address
 
     @property
     def missing(self) -> bool:
@@ -84,44 +128,78 @@ class AdvertisedEndpoint:
         return self.is_loopback_only or (self._can_be_missing and not is_local_address(self.endpoint.host))
 
     def refresh(self) -> None:
-        """Updates `endpoint` and `is_loopback_only` from the host's current addresses."""
-        host = self.endpoint.host
-        if self._is_configured or (
-            self._is_preferred and is_local_address(host) and not self.is_service_address(host)
-        ):
+        """
+        Updates `endpoint` from the host's current addresses and routes.
+
+        Raises:
+            OSError: the host cannot be read. The endpoint is unchanged.
+        """
+        if self._is_configured or (best := self._best_candidate()) is None:
             return
-        if (endpoint := self._choose_endpoint()) is not None:
-            self.endpoint, self.is_loopback_only = endpoint, False
+        if best.host != self.endpoint.host:
+            if not self._may_switch_to(best):
+                return
+            self._interface = interface_of(self._family, best.host)
+            self.endpoint = self.endpoint._replace(host=best.host)
+        self._origin, self._confirmed_at = best.origin, self._clock()
 
-    def _choose_endpoint(self) -> Endpoint | None:
-        """
-        Returns the best endpoint to advertise, or None if the host has no suitable address.
+    def _may_switch_to(self, best: _Candidate) -> bool:
+        current = self.endpoint.host
+        if best.origin < self._origin or self.is_service_address(current):
+            return True
+        if self._clock() - self._confirmed_at >= GRACE_S:
+            return True
+        if self._origin is _Origin.NODE or is_local_address(current):
+            return False
+        return self._interface == interface_of(self._family, best.host)
 
-        The order of preference is the node's address, the source address from the routing table, the current
-        address, and any address that the host's neighbours can reach.
-        """
-        family = socket.AF_INET6 if ":" in self._bound.host else socket.AF_INET
-        pod_network = pod_network_addresses(family)
+    def _best_candidate(self) -> _Candidate | None:
+        """Returns the address that the host should advertise, or None if it has no suitable one."""
+        pod_network: set[str] | None = None
+        for candidate in self._candidates():
+            if self.is_service_address(candidate.host):
+                continue
+            if candidate.host == self.endpoint.host:
+                return candidate  # without reading all interfaces, of which there is one for each pod
+            if pod_network is None:
+                pod_network = pod_network_addresses(self._family)
+            if candidate.host not in pod_network:
+                return candidate
+        return None
 
-        def is_own(host: str) -> bool:
-            return host not in pod_network and not self.is_service_address(host)
+    def _candidates(self) -> Iterator[_Candidate]:
+        """Yields addresses of the host, in the order of preference."""
+        if self._node_address and is_local_address(self._node_address):
+            yield _Candidate(self._node_address, _Origin.NODE)
+        default = default_source(self._family)
+        to_peers = next(filter(None, (source_towards(self._family, peer) for peer in self._peers())), None)
+        if to_peers and to_peers != default:
+            yield _Candidate(to_peers, _Origin.ROUTE_TO_PEERS)
+        if default:
+            yield _Candidate(default, _Origin.DEFAULT_ROUTE)
+        for host in reachable_addresses(self._family):
+            yield _Candidate(host, _Origin.ANY_INTERFACE)
 
-        self._is_preferred = True
-        # Virtual machines often have a first interface with the same address on every host.
-        if self._node_address and is_local_address(self._node_address) and is_own(self._node_address):
-            return self._bound._replace(host=self._node_address)
-        with contextlib.suppress(ConfigError):
-            if is_own((routed := reachable_endpoint(self._bound, self.join)).host):
-                return routed
-        self._is_preferred = False
-        if (
-            not self.is_loopback_only
-            and is_local_address(self.endpoint.host)
-            and not self.is_service_address(self.endpoint.host)
-        ):
-            return self.endpoint
-        hosts = filter(is_own, reachable_addresses(family))
-        return next((self._bound._replace(host=host) for host in hosts), None)
+    def _peers(self) -> Iterator[str]:
+        """Yields the IP addresses in `join`, followed by the other hosts' addresses that its names have."""
+        yield from (peer.host for peer in self.join if numeric_family(peer.host) == self._family)
+        for name in _names(self.join):
+            # A host's own name often resolves to 127.0.1.1, or to all of its addresses.
+            yield from (host for host in sorted(self._addresses_of(name)) if not is_local_address(host))
+
+
+async def choose_endpoint(
+    transport: Transport, advertise: Endpoint | None, join: Sequence[Endpoint]
+) -> AdvertisedEndpoint:
+    """Returns the endpoint for a starting daemon, after a short wait for the host names in `join`."""
+    advertised = AdvertisedEndpoint(
+        transport.bound, advertise, join, addresses_of=transport.resolver.addresses_of
+    )
+    if advertised.depends_on_names:
+        await transport.resolver.prefetch(_names(join), _FIRST_LOOKUP_S)
+        advertised.refresh()
+    transport.readdress(is_loopback_only=advertised.is_loopback_only)
+    return advertised
 
 
 async def keep_endpoint_current(
@@ -154,6 +232,10 @@ async def keep_endpoint_current(
             # host.
             transport.readdress(is_loopback_only=advertised.is_loopback_only)
         await asyncio.sleep(CHECK_INTERVAL_S)
+
+
+def _names(join: Sequence[Endpoint]) -> list[str]:
+    return [peer.host for peer in join if numeric_family(peer.host) is None]
 
 
 def _canonical_address(text: str, version: int) -> str:

@@ -17,7 +17,11 @@ _UP, _LOOPBACK, _NO_ARP = 0x1, 0x8, 0x80
 _REQUEST_BYTES = 40
 """The size of `struct ifreq`, which has a 16-byte interface name, followed by the flags or an address."""
 _DISCARD_PORT = 9
-_DUPLICATE, _DEPRECATED, _TENTATIVE, _PERMANENT = 0x08, 0x20, 0x40, 0x80
+_REMOTE_HOSTS = {socket.AF_INET: "203.0.113.113", socket.AF_INET6: "2001:db8:ffff::1"}
+"""Documentation addresses that stand for an arbitrary remote host. Nothing is sent to them."""
+_IPV6_ADDR_PREFERENCES, _PREFER_PUBLIC = 72, 0x2
+"""The socket option that prefers a stable source address to a temporary one (RFC 5014)."""
+_TEMPORARY, _DUPLICATE, _DEPRECATED, _TENTATIVE, _PERMANENT = 0x01, 0x08, 0x20, 0x40, 0x80
 """IPv6 address flags (linux/if_addr.h)."""
 _UNUSABLE = _DUPLICATE | _DEPRECATED | _TENTATIVE
 _CLUSTER_INTERFACES = frozenset({"weaveipam0", "kube-lb0", "dummy-lb0", "kube-ipvs0"})
@@ -37,6 +41,8 @@ class _Address(NamedTuple):
 
     Only IPv6 needs this flag, because the kernel never chooses an IPv4 probe address as a source address.
     """
+    is_temporary: bool = False
+    """Whether it is an IPv6 privacy address, which the kernel replaces regularly."""
 
 
 def is_local_address(host: str) -> bool:
@@ -45,14 +51,40 @@ def is_local_address(host: str) -> bool:
     if address.is_loopback:
         return True
     family = socket.AF_INET if isinstance(address, ipaddress.IPv4Address) else socket.AF_INET6
+    # The kernel only picks the destination as the source address if the host has that address. Unlike a test
+    # with `bind`, this does not depend on net.ipv4.ip_nonlocal_bind.
+    source = source_towards(family, host)
+    return source is not None and ipaddress.ip_address(source.partition("%")[0]) == address
+
+
+def source_towards(family: socket.AddressFamily, target: str) -> str | None:
+    """Returns the source address of the route to an IP address, or None if there is no route."""
     with socket.socket(family, socket.SOCK_DGRAM) as sock:
+        if family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_ADDR_PREFERENCES, _PREFER_PUBLIC)
         try:
-            sock.connect((host, _DISCARD_PORT))  # connecting a UDP socket sends no packet
+            sock.connect((target, _DISCARD_PORT))  # connecting a UDP socket sends no packet
         except OSError:
-            return False
-        # The kernel only picks the destination as the source address if the host has that address. Unlike a
-        # test with `bind`, this does not depend on net.ipv4.ip_nonlocal_bind.
-        return ipaddress.ip_address(sock.getsockname()[0].partition("%")[0]) == address
+            return None
+        source = str(sock.getsockname()[0])
+    address = ipaddress.ip_address(source.partition("%")[0])
+    # Until an interface has its address, the kernel falls back to one that no other network can reach.
+    is_fallback = address.is_unspecified or (family == socket.AF_INET6 and not _is_routable(address))
+    return None if is_fallback and _is_routable(ipaddress.ip_address(target)) else source
+
+
+def _is_routable(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    return not (address.is_loopback or address.is_link_local)
+
+
+def default_source(family: socket.AddressFamily) -> str | None:
+    """Returns the source address of the default route, or None if there is no such route."""
+    return source_towards(family, _REMOTE_HOSTS[family])
+
+
+def interface_of(family: socket.AddressFamily, host: str) -> str | None:
+    """Returns the name of the interface that has an address. None for a secondary IPv4 address."""
+    return next((address.interface for address in _addresses(family) if address.host == host), None)
 
 
 def reachable_addresses(family: socket.AddressFamily) -> list[str]:
@@ -60,9 +92,11 @@ def reachable_addresses(family: socket.AddressFamily) -> list[str]:
     Returns this host's addresses that other hosts on the link can be expected to reach.
 
     Addresses on bridges come last, because container networks often use the same address on every host.
+    Otherwise stable addresses come first. The order does not depend on when the interfaces were created.
     """
     usable = [address for address in _addresses(family) if address.is_usable]
-    return [address.host for address in sorted(usable, key=lambda address: _is_bridge(address.interface))]
+    usable.sort(key=lambda it: (_is_bridge(it.interface), it.is_temporary, it.interface, it.host))
+    return [address.host for address in usable]
 
 
 def pod_network_addresses(family: socket.AddressFamily) -> set[str]:
@@ -95,7 +129,7 @@ def _leads_to_pods(name: str) -> bool:
 def _addresses(family: socket.AddressFamily) -> list[_Address]:
     try:
         return [*(_ipv4_addresses() if family == socket.AF_INET else _ipv6_addresses())]
-    except OSError:  # for example a host without IPv6
+    except FileNotFoundError:  # the kernel has no IPv6
         return []
 
 
@@ -116,12 +150,12 @@ def _ipv4_addresses() -> Iterator[_Address]:
 
 def _ipv6_addresses() -> Iterator[_Address]:
     """Yields the IPv6 addresses with global scope. Source: proc(5), /proc/net/if_inet6."""
-    for line in Path("/proc/self/net/if_inet6").read_text(encoding="ascii").splitlines():
+    for line in Path("/proc/thread-self/net/if_inet6").read_text(encoding="ascii").splitlines():
         digits, _, _, scope, flags, name = line.split()
         if scope == "00":
             host, bits = str(ipaddress.IPv6Address(int(digits, 16))), int(flags, 16)
             is_probe_address = name == "lo" and bits & (_DEPRECATED | _PERMANENT) == _DEPRECATED
-            yield _Address(name, host, not bits & _UNUSABLE, is_probe_address)
+            yield _Address(name, host, not bits & _UNUSABLE, is_probe_address, bool(bits & _TEMPORARY))
 
 
 def _is_bridge(name: str) -> bool:

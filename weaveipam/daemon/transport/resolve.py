@@ -14,7 +14,7 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
@@ -133,9 +133,7 @@ class Resolver:
         if family is not None:
             callback(host if family == self._family else None)
             return
-        entry = self._names.get(host) or self._add(host)
-        if not entry.is_resolving and self._clock() >= entry.stale_at and self._lookups_running < LOOKUPS_MAX:
-            self._start_lookup(host, entry)
+        entry = self._refreshed(host)
         address = entry.next_address()
         if address is not None or not entry.is_resolving:
             callback(address)
@@ -144,10 +142,29 @@ class Resolver:
         if len(entry.waiting) > WAITING_MAX:
             entry.waiting.popleft()(None)
 
+    def addresses_of(self, name: str) -> tuple[str, ...]:
+        """Returns the cached addresses of a name, and starts a lookup if they have expired."""
+        return self._refreshed(name).addresses
+
+    async def prefetch(self, names: Iterable[str], timeout_s: float) -> None:
+        """Looks up names, and waits up to `timeout_s` for the results to reach the cache."""
+        results = {name: self._loop.create_future() for name in names}
+        for name, result in results.items():
+            self.resolve(name, result.set_result)
+        if results:
+            await asyncio.wait(results.values(), timeout=timeout_s)
+
     def close(self) -> None:
         """Empties the cache, and ignores the results of lookups that are still running."""
         self._closed = True
         self._names.clear()
+
+    def _refreshed(self, host: str) -> _CacheEntry:
+        """Returns the cache entry of a name, and starts a lookup if one is due."""
+        entry = self._names.get(host) or self._add(host)
+        if not entry.is_resolving and self._clock() >= entry.stale_at and self._lookups_running < LOOKUPS_MAX:
+            self._start_lookup(host, entry)
+        return entry
 
     def _add(self, host: str) -> _CacheEntry:
         if len(self._names) >= NAMES_MAX:

@@ -1,29 +1,19 @@
-"""Helpers that bind the daemon's sockets and find the address at which peers can reach this host."""
+"""Helpers that bind the daemon's sockets."""
 
 from __future__ import annotations
 
 import contextlib
-import ipaddress
 import os
 import socket
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.transport.resolve import numeric_family
 from weaveipam.errors import ConfigError
 from weaveipam.system.files import remove_stale_socket
 
 _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.IPPROTO_IPV6, 78)}
 """The socket options for binding an address that the host does not have yet (linux/in.h, linux/in6.h)."""
-
-_REMOTE_HOSTS = ("192.0.2.1", "2001:db8::1")
-"""
-Documentation addresses (RFC 5737, RFC 3849) that stand for an arbitrary remote host.
-
-They are only used to make the kernel choose a source address. Nothing is sent to them.
-"""
 
 
 class UnixListener(NamedTuple):
@@ -126,33 +116,3 @@ def listen_tcp(endpoint: Endpoint, *, allow_unassigned: bool = False) -> socket.
     except (OSError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else error
         raise ConfigError(f"cannot serve HTTP on {endpoint}: {why}") from error
-
-
-def reachable_endpoint(bound: Endpoint, join: Iterable[Endpoint]) -> Endpoint:
-    """
-    Returns the endpoint at which peers can reach a daemon that listens on `bound`.
-
-    If `bound` is a wildcard address, the result has the source address of the route to the first routable IP
-    address in `join`. If there is none, it has the source address of the default route.
-
-    Raises:
-        ConfigError: the host has none of these routes.
-    """
-    wildcard = ipaddress.ip_address(bound.host)
-    if not wildcard.is_unspecified:
-        return bound
-    family = socket.AF_INET if isinstance(wildcard, ipaddress.IPv4Address) else socket.AF_INET6
-    targets = [peer.host for peer in join if numeric_family(peer.host) == family]
-    why = ""
-    for target in (*targets, _REMOTE_HOSTS[family == socket.AF_INET6]):
-        with socket.socket(family, socket.SOCK_DGRAM) as sock:
-            try:
-                # Connecting a UDP socket sends no packet. It only makes the kernel choose a source address.
-                sock.connect((target, bound.port))
-            except OSError as error:
-                why = error.strerror or str(error)
-            else:
-                return Endpoint(sock.getsockname()[0], bound.port)
-    raise ConfigError(
-        f"cannot find the address at which peers reach this host ({why}). Set it with --advertise HOST:PORT"
-    )

@@ -50,7 +50,7 @@ class Transport:
         """The bound IP address, which may be a wildcard, and the port."""
         self._datagrams = datagrams
         self._streams = streams
-        self._resolver = resolver
+        self.resolver = resolver
         self._counters = counters
         self._is_loopback_only = False
 
@@ -120,7 +120,7 @@ class Transport:
         if not 0 < len(host) <= HOST_CHARACTERS_MAX or not 0 < port <= PORT_MAX:
             self._counters["dropped.invalid-endpoint"] += 1
             return
-        self._resolver.resolve(host, functools.partial(self._send_to, effect))
+        self.resolver.resolve(host, functools.partial(self._send_to, effect))
 
     def readdress(self, *, is_loopback_only: bool) -> None:
         """
@@ -139,7 +139,7 @@ class Transport:
 
     async def close(self) -> None:
         """Sends the queued packets for up to about a second, and closes the sockets."""
-        self._resolver.close()
+        self.resolver.close()
         await self._streams.close()
         await self._datagrams.close()
 

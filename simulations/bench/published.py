@@ -50,7 +50,7 @@ plugins, Flannel, keepalived and MetalLB. The programs take turns on one machine
 than absolute times. For the cost of gossip in large clusters, see [Scale](scale.md).
 
 `make bench` generates this page, and writes all results to [benchmarks.json](benchmarks.json).
-It needs root, an idle machine and about 90 minutes. `make bench ARGS="--only podnet"` measures one part.
+It needs root, an idle machine and about two hours. `make bench ARGS="--only podnet"` measures one part.
 
 The parts are not always measured together, so compare absolute times only between tables from the same
 [machine](#machines). The published comparisons used Flannel v0.28.9, and OpenShift's fork of MetalLB from
@@ -133,6 +133,15 @@ May 2026.
             ),
         ),
         Excerpt(
+            title="Routes per node",
+            rows=_rows(
+                "Routes per node",
+                *(f"Rolling replacement, 16 nodes, pool {percent} % full" for percent in (10, 25, 50)),
+                *(f"Autoscaler, 16 nodes, pool {percent} % full" for percent in (10, 25, 50)),
+                "Rolling replacement, 100 nodes, pool 25 % full",
+            ),
+        ),
+        Excerpt(
             title="Traffic between pods",
             rows={
                 ("Traffic between pods", text): text.capitalize()
@@ -209,7 +218,8 @@ May 2026.
                 "Two nodes run the real daemon and `routes` process, with the default pod network and"
                 " encryption, and one of them also runs the controller. The other nodes are mock members,"
                 " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns two"
-                " address ranges. A real API server has a Node and a daemon pod for each node, and an"
+                " address ranges, which is the [measured number](#routes-per-node) for 100 nodes, rounded up."
+                " A real API server has a Node and a daemon pod for each node, and an"
                 " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
                 " averaged over {0} s while idle, which can miss [the controller's"
                 " polls](limits.md#size-the-containers) in the two largest clusters. The changes are those of"

@@ -27,6 +27,16 @@ static void keep_accepting(const char *device)
         sysctl_set("ipv6", device, "accept_ra", '2');
 }
 
+/* Whether this is a usual name of a network card, or of its bond or VLAN. */
+static int is_network_card(const char *device)
+{
+    static const char *const PREFIXES[] = {"en", "eth", "em", "wl", "bond", "team", "vlan"};
+    for (size_t i = 0; i < sizeof PREFIXES / sizeof *PREFIXES; i++)
+        if (strncmp(device, PREFIXES[i], strlen(PREFIXES[i])) == 0)
+            return 1;
+    return 0;
+}
+
 static void keep_devices(void)
 {
     char line[256], device[IF_NAMESIZE];
@@ -45,6 +55,15 @@ static void keep_devices(void)
             keep_accepting(device);
     if (table != NULL)
         fclose(table);
+    /* A card whose link is still down has no route at all. */
+    table = fopen("/proc/net/dev", "re");
+    while (table != NULL && fgets(line, sizeof line, table) != NULL)
+        if (sscanf(line, " %15[^:]", device) == 1 && is_network_card(device))
+            keep_accepting(device);
+    if (table != NULL)
+        fclose(table);
+    /* This tells `weaveipam routes` to look after the devices that appear later. */
+    sysctl_set("ipv6", "lo", "accept_ra", '2');
 }
 
 static int forwards(struct json network)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import socket
 import subprocess
 from pathlib import Path
@@ -12,7 +13,9 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import UPLINK, Segments, set_sysctl
+from simulations.testbeds.waiting import wait_until
 from support.advertisements import advertise, advertised
+from support.histories import ip
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.pods.forwarding import enable_forwarding
 from weaveipam.system.log import PlainLog
@@ -71,6 +74,48 @@ def test_an_advertised_route_stays(host: str, segments: Segments) -> None:
 
     assert advertised(host).startswith("default via fe80::")
     assert ["1", "2"] == values(host, SWITCHES[1], ACCEPT_RA)
+
+
+def test_a_link_that_comes_up_late_listens(host: str) -> None:
+    """A card without a link accepts advertisements later, but a bridge for containers does not."""
+    within(host, lambda: ip(f"link set {UPLINK} down", "link add cni0 type bridge"))
+
+    keep(host, {6})
+
+    assert ["1", "2", "1"] == values(host, SWITCHES[1], ACCEPT_RA, "net.ipv6.conf.cni0.accept_ra")
+
+
+@pytest.mark.parametrize(("by_operator", "after"), [(False, "2"), (True, "1")])
+def test_a_device_that_appears_later_listens(host: str, by_operator: bool, after: str) -> None:
+    """A new uplink accepts advertisements, unless the host would forward without weaveipam too."""
+    if by_operator:
+        set_sysctl(host, SWITCHES[1], "1")
+    keep(host, {6})
+    within(host, lambda: ip("link add br0 type bridge"))
+
+    keep(host, {6}, "br0")
+
+    assert [after] == values(host, "net.ipv6.conf.br0.accept_ra")
+
+
+@pytest.mark.slow
+def test_a_device_that_was_up_already_asks_for_routers(host: str) -> None:
+    """The host does not wait minutes for the next periodic advertisement."""
+
+    def solicitations() -> int:
+        counters = within(host, Path("/proc/thread-self/net/dev_snmp6/bond0").read_text).split()
+        return int(counters[counters.index("Icmp6OutType133") + 1]) if "Icmp6OutType133" in counters else 0
+
+    keep(host, {6})
+    within(host, lambda: ip("link add bond0 type veth peer far0", "link set far0 up"))
+    set_sysctl(host, "net.ipv6.conf.bond0.router_solicitations", "0")
+    within(host, lambda: ip("link set bond0 up", "address add fe80::1/64 dev bond0 nodad"))
+    routes = Path("/proc/thread-self/net/ipv6_route")
+    wait_until(lambda: re.search(r"(?m)^ff00.*bond0$", within(host, routes.read_text)))
+
+    keep(host, {6})
+
+    assert solicitations() == 1
 
 
 def test_the_tunnel_forwards_whatever_the_default_is(host: str) -> None:

@@ -2,8 +2,12 @@
 Enables IP forwarding, which a node needs even before its first pod, to relay or reject packets for pods.
 
 A host that forwards IPv6 ignores router advertisements, and deletes the routes that it learned from them,
-except on devices with `accept_ra = 2`. So the devices that depend on advertisements get that setting first.
-Other devices do not, because pods could send advertisements to them.
+except on devices with `accept_ra = 2`. So the devices that may lead to a router get that setting, whether or
+not they have a link yet. Other devices do not, because pods could send advertisements to them.
+
+The setting has no effect on `lo`, where it records until the next boot that weaveipam enabled forwarding.
+Only then do devices that appear later get it too, because a host that forwards for its own reasons has never
+accepted advertisements. The CNI plugin follows the same rules (`cni/native/advertised.c`).
 """
 
 from __future__ import annotations
@@ -24,6 +28,10 @@ _MOUNTED_SYSCTLS = Path("/host/proc/sys/net")
 _FORWARDING_SYSCTLS = {4: "ipv4/ip_forward", 6: "ipv6/conf/all/forwarding"}
 _RTF_ADDRCONF = 0x40000
 """The flag of a route that was learned from a router advertisement."""
+_NETWORK_CARDS = ("en", "eth", "em", "wl", "bond", "team", "vlan")
+"""The usual name prefixes of network cards, and of their bonds and VLANs."""
+_MARKER = "ipv6/conf/lo/accept_ra"
+_ROUTER_SOLICITATION = bytes([133, 0, 0, 0, 0, 0, 0, 0])
 
 
 def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: PlainLog) -> None:
@@ -32,8 +40,7 @@ def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: 
 
     Args:
         versions: The IP versions to forward, 4 or 6.
-        uplinks: The indexes of the devices that lead to other nodes. They continue to accept router
-            advertisements, because their first one may not have arrived yet.
+        uplinks: The indexes of the devices that lead to other nodes or have a default route.
         log: Receives each change and each failure.
     """
     settings = _writable_sysctls()
@@ -41,8 +48,10 @@ def enable_forwarding(versions: Collection[int], uplinks: Collection[int], log: 
         name, report = f"net.{sysctl.replace('/', '.')}", None
         try:
             if version in versions and _read(settings / sysctl) == "0":
-                kept = _keep_advertisements(settings, uplinks) if sysctl.startswith("ipv6") else []
+                kept = _prepare_ipv6(settings, uplinks) if version == Family.V6 else []
                 (settings / sysctl).write_text("1")
+                log(Report.info("forwarding-changed", setting=name, accept_ra=" ".join(kept)))
+            elif version == Family.V6 and (kept := _adopt_new_devices(settings, uplinks)):
                 log(Report.info("forwarding-changed", setting=name, accept_ra=" ".join(kept)))
         except OSError as error:
             why = f"cannot change {error.filename or name}: {error.strerror}. Set {name}=1 on the host"
@@ -69,24 +78,52 @@ def _writable_sysctls() -> Path:
     return _MOUNTED_SYSCTLS if _MOUNTED_SYSCTLS.is_dir() else NET_SYSCTLS
 
 
-def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:
-    """
-    Sets `accept_ra = 2` on the devices that rely on router advertisements.
-
-    Returns the names of the devices whose setting was changed.
-    """
+def _prepare_ipv6(settings: Path, uplinks: Collection[int]) -> list[str]:
+    """Lets the devices that accept advertisements now continue to do so, and returns their names."""
     routes = [line.split() for line in _read(Path("/proc/thread-self/net/ipv6_route")).splitlines()]
     # Column 8 holds a route's flags in hexadecimal, and the last column is its device.
     devices = {route[-1] for route in routes if int(route[8], 16) & _RTF_ADDRCONF}
-    devices.update(name for index, name in socket.if_nameindex() if index in uplinks)
+    (settings / _MARKER).write_text("2")
+    return _accept_advertisements(settings, {*devices, *_outward_devices(uplinks)}, forwarding="0")
+
+
+def _adopt_new_devices(settings: Path, uplinks: Collection[int]) -> list[str]:
+    """Does the same for devices that have appeared since weaveipam enabled forwarding."""
+    if not (settings / _MARKER).exists() or _read(settings / _MARKER) != "2":
+        return []
+    changed = _accept_advertisements(settings, _outward_devices(uplinks), forwarding="1")
+    for device in changed:
+        _solicit_routers(device)
+    return changed
+
+
+def _outward_devices(uplinks: Collection[int]) -> list[str]:
+    return [
+        name for index, name in socket.if_nameindex() if index in uplinks or name.startswith(_NETWORK_CARDS)
+    ]
+
+
+def _accept_advertisements(settings: Path, devices: Collection[str], *, forwarding: str) -> list[str]:
+    """Changes `accept_ra` from 1 to 2 on the devices with this value of `forwarding`, and returns them."""
     changed = []
     for device in sorted(devices):
         folder = settings / "ipv6" / "conf" / device
         with suppress(FileNotFoundError):  # the device is gone, or has no IPv6
-            if (_read(folder / "accept_ra"), _read(folder / "forwarding")) == ("1", "0"):
+            if (_read(folder / "accept_ra"), _read(folder / "forwarding")) == ("1", forwarding):
                 (folder / "accept_ra").write_text("2")
                 changed.append(device)
     return changed
+
+
+def _solicit_routers(device: str) -> None:
+    """
+    Requests an advertisement, which the kernel only does when a link comes up (RFC 4861, section 4.1).
+
+    If that fails, as without `NET_RAW`, the host waits for the router's next periodic advertisement.
+    """
+    with suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as sock:
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+        sock.sendto(_ROUTER_SOLICITATION, ("ff02::2", 0, 0, socket.if_nametoindex(device)))
 
 
 def _read(path: Path) -> str:

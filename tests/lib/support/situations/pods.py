@@ -191,6 +191,19 @@ def pod_comes_first(cluster: RoutedCluster) -> None:
     cluster.wait_ready("a")
 
 
+def link_comes_last(cluster: RoutedCluster) -> None:
+    """As after a power cut: a pod starts before the link is up. The routes process only follows later."""
+    host = cluster.namespace("a")
+    set_sysctl(host, "net.ipv6.conf.all.forwarding", "0")
+    cluster.cluster.start()
+    run(cluster, "a", "ip link set eth0 down")
+    cluster.add_pod("a")
+    run(cluster, "a", "ip link set eth0 up", "ip address add fd30::1/64 dev eth0 nodad")
+    advertise(cluster.lab.switch, "segment0", host)
+    cluster.routes["a"].start()
+    cluster.wait_ready("a")
+
+
 def default_route_works(cluster: RoutedCluster) -> None:
     """The host reaches an address behind its router."""
     run(cluster, "router", "ip address add 2001:db8::1/128 dev segment0 nodad")
@@ -249,5 +262,8 @@ ROWS = (
         "advertised-default-route",
         routed_site({"a": (0, 1)}, DUAL, start=pod_comes_first),
         works=default_route_works,
+    ),
+    Situation(
+        "link-comes-last", routed_site({"a": (0, 1)}, DUAL, start=link_comes_last), works=default_route_works
     ),
 )

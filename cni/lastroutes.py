@@ -21,7 +21,7 @@ NAME = "routed.json"
 
 
 class LastRoutes:
-    """The last known state of `weaveipam routes`. It may be outdated, so it only steers pool selection."""
+    """The last known state of `weaveipam routes`. It may be outdated, so it never rejects an address."""
 
     def __init__(self, socket: Path, data_dir: Path) -> None:
         """Loads the stored state. `socket` is the path of either of the daemon's sockets."""
@@ -38,7 +38,7 @@ class LastRoutes:
 
     def refresh(self) -> None:
         """Reads the process's state, and stores any change. If the write fails, the next call retries."""
-        if (state := read_state(self._socket)).prefixes:
+        if (state := read_state(self._socket)).is_decided:
             self.state = state
         elif self.state and was_removed(self._socket):
             self.state = None
@@ -49,7 +49,7 @@ class LastRoutes:
 
 
 def _load(path: Path) -> State | None:
-    """Returns the stored state, or None if the file is missing, damaged or contains no prefixes."""
+    """Returns the stored state, or None if the file is missing, damaged or mentions no pool."""
     try:
         document = json.loads(path.read_bytes())
         if isinstance(document, list):  # COMPAT(0.3.0, stored)
@@ -59,4 +59,4 @@ def _load(path: Path) -> State | None:
             parse_cidr(prefix)
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return None
-    return state if state.prefixes else None
+    return state if state.is_decided else None

@@ -313,9 +313,7 @@ class Plugin:
         try:
             await self._confirm_address_space(add_request)
             check_gateways(add_request.ipam, allocation)
-            newer_routes = await await_routes(add_request.network, known_routes, allocation)
-            if newer_routes is not known_routes:
-                current_routes = newer_routes
+            current_routes = await await_routes(add_request.network, current_routes, known_routes, allocation)
             reject_unrouted(current_routes, allocation)
         except CniError as error:
             await self._release(key)  # an ADD gets all of its addresses or none

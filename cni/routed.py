@@ -26,15 +26,16 @@ ROUTES_S, POLL_S = 4.0, 0.05
 
 def read_routes(network: Network) -> State | None:
     """
-    Returns the current state of `weaveipam routes`, or None if it has no routes or the network needs none.
+    Returns the current state of `weaveipam routes`, or None if the network needs no routes.
 
-    If that process is not ready, other software may be maintaining the routes, so every address is accepted.
+    The result is also None if that process is not running or has not judged the pools yet. Other software may
+    then be maintaining the routes.
     """
     if not _needs_routes(network):
         return None
     # The state file is in the same directory as the daemon's two sockets.
     state = read_state(network.document.table("ipam").text("socket") or DEFAULT_SOCKET)
-    return state if state.prefixes else None
+    return state if state.is_decided else None
 
 
 def last_known_routes(network: Network, state: State | None, last: LastRoutes | None) -> State | None:
@@ -59,36 +60,49 @@ def routable_pools(state: State | None) -> Routable:
     return NOTHING_ROUTABLE if state is None else Routable(state.pools, tuple(state.unrouted))
 
 
-async def await_routes(network: Network, state: State | None, allocation: Allocation) -> State | None:
+async def await_routes(
+    network: Network, current: State | None, known: State | None, allocation: Allocation
+) -> State | None:
     """
-    Waits until `weaveipam routes` has set up the pools of an allocation, and returns its latest state.
+    Waits until `weaveipam routes` has judged the pools of an allocation, and returns its current state.
+
+    `current` and `known` are the results of `read_routes` and `last_known_routes`.
 
     Raises:
         CniError: code 11; a pool is still not routed after `ROUTES_S`.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + ROUTES_S
-    while pool := _pending_pool(state, allocation):
+    while pool := _pending_pool(known, allocation, is_current=current is not None):
         if loop.time() >= deadline:
             problem = f"weaveipam routes has not set up pool {pool} on this node yet"
             advice = "see `weaveipam check`. If you no longer use that process: `weaveipam routes --remove`"
             raise CniError(Code.TRY_LATER, problem, advice)
         await asyncio.sleep(POLL_S)
-        state = read_routes(network) or state
-    return state
+        current = read_routes(network)
+        known = current or known
+    return current
 
 
-def _pending_pool(state: State | None, allocation: Allocation) -> str:
-    """Returns a pool of the allocation that will be routed but is not yet, or "" if there is none."""
+def _pending_pool(state: State | None, allocation: Allocation, *, is_current: bool) -> str:
+    """
+    Returns a pool of the allocation that has no routes yet but may get them, or "" if there is none.
+
+    That includes a pool that the process refused before it stopped, because it judges each pool again.
+    """
     if state is None or allocation.network != DEFAULT_NETWORK:
         return ""
     for assigned in _unrouted(state, allocation):
+        if assigned.pool in state.unrouted and not is_current:
+            return assigned.pool
         if routable_pools(state).includes(assigned.pool, has_gateway=assigned.gateway is not None):
             return assigned.pool
     return ""
 
 
 def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
+    if not state.prefixes:  # other software may route the pools that the process was not asked to
+        return [assigned for assigned in allocation.client_addresses if assigned.pool in state.unrouted]
     routed = _routed_ranges(state.prefixes)
     return [
         assigned

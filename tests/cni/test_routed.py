@@ -92,3 +92,29 @@ async def test_a_pod_waits_for_the_routes_of_its_new_pool(
 
         routes.publish(before._replace(unrouted={"fast": "hosts have it"}))
         assert b'"10.32.0.' in await add("second")
+
+
+async def test_no_pod_starts_in_a_refused_pool(tmp_path: Path, make_call: Any, conf: Any) -> None:
+    """ADD fails if the only pool is refused. While `routes` restarts, it waits for the new verdict."""
+    made, socket = Cluster(), tmp_path / "cni.sock"
+    made.form("a", parse_pool({"name": "pods", "ranges": "10.32.0.0/24"}))
+
+    async def ask(request: Any) -> Any:
+        return made.answer("a", request)
+
+    async def add(pod: str) -> bytes:
+        stdin = conf(ipam={"type": "weaveipam", "socket": str(socket)}, type="ptp")
+        return (await plugin.handle(make_call("ADD", stdin, pod))).stdout
+
+    plugin = Plugin(ask, last_routes=LastRoutes(socket, tmp_path))
+    with closing(StateFile(str(socket))) as routes:
+        assert routes.lock()
+        routes.publish(State(ready=False, detail="", unrouted={"pods": "hosts have it"}))
+        assert b"could not be reached: hosts have it" in await add("first")
+
+        routes.publish(State(ready=False, detail="the daemon has not responded yet"))
+        adding = asyncio.ensure_future(add("second"))
+        await asyncio.sleep(0)
+        assert not adding.done()
+        routes.publish(State(ready=True, detail="", prefixes=("10.32.0.0/24",)))
+        assert b'"ips"' in await adding

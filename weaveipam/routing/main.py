@@ -286,9 +286,9 @@ class RoutesLoop:
             self._state.publish(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
         elif not outcome.prefixes and (outcome.unrouted or self._ready):
             reasons = [f"{pool}: {why}" for pool, why in outcome.unrouted.items()] or ["there are none"]
-            self._state.publish(
-                State(ready=False, detail=f"none of the pools can be routed. {'. '.join(reasons)}")
-            )
+            refused = {pool: why for pool, why in outcome.unrouted.items() if pool not in view.missing}
+            detail = f"none of the pools can be routed. {'. '.join(reasons)}"
+            self._state.publish(State(ready=False, detail=detail, unrouted=refused))
         elif self._applied_inputs != self._firewall_inputs:
             self._state.publish(State(ready=False, detail="the iptables rules are not set yet"))
         else:

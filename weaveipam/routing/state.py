@@ -34,9 +34,14 @@ class State(NamedTuple):
     prefixes: tuple[str, ...] = ()
     """The prefixes of all routed pools. Empty unless the process is ready."""
     unrouted: Mapping[str, str] = {}
-    """The reason why each of the other pools is not routed, by pool name."""
+    """The reason why a pool or one of its ranges is not routed, by pool name."""
     pools: tuple[str, ...] = ()
     """The `routes.pools` setting, which determines whether a new pool will be routed. Empty unless ready."""
+
+    @property
+    def is_decided(self) -> bool:
+        """Whether the state says which pools are routed. If the process refuses all, it is not ready."""
+        return bool(self.prefixes or self.unrouted)
 
 
 class StateFile:

@@ -153,7 +153,7 @@ def test_a_pool_that_would_cut_hosts_off_is_left_out(kernel: Kernel) -> None:
     hosts = RoutedPool("hosts", (ip_network("172.30.0.0/16"),))
 
     assert kernel.follow(replace(VIEW, pools=(hosts, *VIEW.pools))) == ALL
-    assert "Remove the pool from routes.pools" in kernel.events()["pool-not-routed"]
+    assert "remove it from routes.pools" in kernel.events()["pool-not-routed"]
     assert {"hosts": kernel.events()["pool-not-routed"]} == kernel.unrouted
 
 
@@ -169,9 +169,39 @@ def test_a_manual_pool_for_the_network_of_the_hosts_is_no_problem(kernel: Kernel
     assert "weaveipam pool change lan --manual" in kernel.events()["pool-not-routed"]
 
 
-def test_a_network_that_comes_later_costs_no_routes(kernel: Kernel) -> None:
-    """If the host gets a network inside a routed pool, pods keep their routes, and the problem is logged."""
-    kernel.follow(VIEW)
+def test_only_the_range_that_cuts_hosts_off_is_left_out(kernel: Kernel) -> None:
+    """The other ranges of a pool are routed, so that pods can move to them."""
+    pool = RoutedPool("pods", (*VIEW.pools[0].prefixes, ip_network("172.30.0.0/16")))
+
+    assert kernel.follow(replace(VIEW, pools=(pool,))) == ALL
+    assert "--add-range NEW_CIDR --add-reserve 172.30.0.0/16" in kernel.unrouted["pods"]
+
+
+def test_a_pool_for_a_second_subnet_of_the_host_is_left_out(kernel: Kernel) -> None:
+    """`*` does not route a pool whose range is a subnet of the host, even if no node has an address there."""
+    kernel.run(lambda: subprocess.run(["ip", "addr", "add", "10.50.0.1/24", "dev", "eth0"], check=True))
+    storage = RoutedPool("storage", (ip_network("10.50.0.0/24"),), manual=True)
+
+    assert (
+        kernel.follow(replace(VIEW, pools=(storage, *VIEW.pools)), RoutesConfig(pools=("pods", "*"))) == ALL
+    )
+
+
+def test_a_node_inside_the_pool_costs_no_routes(kernel: Kernel) -> None:
+    """One node with a wrong address does not stop the pods of all others, and no route covers that node."""
+    stray = ip_address("10.32.0.200")
+    routes = kernel.follow(replace(VIEW, nodes={**NODES, "stray": stray}))
+
+    covered = {address for prefix in routes for address in ip_network(prefix)}
+    assert covered == {*VIEW.pools[0].prefixes[0]} - {stray}
+    assert "10.32.0.200, the address of a node" in kernel.events()["pool-overlaps"]
+
+
+@pytest.mark.parametrize("is_rebooted", [False, True])
+def test_a_network_inside_the_pool_costs_no_routes(kernel: Kernel, is_rebooted: bool) -> None:
+    """If the host has a network inside a pool, pods have their routes, and the problem is logged."""
+    if not is_rebooted:
+        kernel.follow(VIEW)
     address = "ip addr add 10.32.0.200/28 dev eth0"
     kernel.run(lambda: subprocess.run(address.split(), check=True))
 

@@ -8,7 +8,8 @@ import pytest
 
 from simulations.testbeds.hosts.place import within
 from weaveipam.routing.kernel.netlink import Netlink
-from weaveipam.routing.pods.underlay import Underlay, read_underlay, why_unroutable
+from weaveipam.routing.pods.overlaps import Surroundings
+from weaveipam.routing.pods.underlay import Underlay, read_underlay
 
 OWN = ip_address("172.30.0.1")
 
@@ -36,22 +37,26 @@ def test_neighbours_are_on_the_segment(underlay: Underlay) -> None:
 
 @pytest.mark.root
 @pytest.mark.parametrize(
-    ("pool", "threat"),
+    ("pool", "is_named", "threat"),
     [
-        ("172.30.1.0/24", "172.30.1.7, the address of a node"),
-        ("172.30.0.254/32", "172.30.0.254, the default gateway"),
-        ("172.30.0.0/16", "172.30.0.0/24, which this host is connected to on eth0"),
-        ("10.32.0.0/16", None),
-        ("172.30.0.128/26", None),
+        ("172.30.1.0/24", False, "172.30.1.7, the address of a node"),
+        ("172.30.1.0/24", True, None),
+        ("172.30.0.254/32", True, "172.30.0.254, the default gateway"),
+        ("172.30.0.0/16", True, "172.30.0.1, the address of a node"),
+        ("10.32.0.0/16", False, None),
+        ("172.30.0.128/26", False, None),
     ],
 )
-def test_a_pool_that_cuts_hosts_off_is_refused(underlay: Underlay, pool: str, threat: str | None) -> None:
+def test_a_pool_that_cuts_hosts_off_is_refused(
+    underlay: Underlay, pool: str, is_named: bool, threat: str | None
+) -> None:
     """
     A pool that would make hosts unreachable is rejected with a message that names them.
 
     A part of a segment without hosts is allowed.
     """
-    why = why_unroutable([ip_network(pool)], underlay, [ip_address("172.30.1.7")])
+    surroundings = Surroundings(underlay, [OWN], [ip_address("172.30.1.7")])
+    why = surroundings.why_refused(ip_network(pool), is_named=is_named)
 
     assert why is None if threat is None else why is not None and f"{pool} contains {threat}" in why
 
@@ -59,7 +64,7 @@ def test_a_pool_that_cuts_hosts_off_is_refused(underlay: Underlay, pool: str, th
 def test_a_pool_with_addresses_of_services_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """In a Kubernetes pod, a pool with cluster IPs is rejected, naming a Service that each cluster has."""
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.43.0.1")
-    nothing = Underlay((), ())
+    nothing = Surroundings(Underlay((), ()), [], [])
 
-    assert why_unroutable([ip_network("10.42.0.0/16")], nothing, []) is None
-    assert "10.43.0.1" in (why_unroutable([ip_network("10.32.0.0/12")], nothing, []) or "")
+    assert nothing.why_refused(ip_network("10.42.0.0/16"), is_named=True) is None
+    assert "10.43.0.1" in (nothing.why_refused(ip_network("10.32.0.0/12"), is_named=True) or "")

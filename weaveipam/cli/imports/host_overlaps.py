@@ -10,13 +10,11 @@ from weaveipam.cli.common import ask, note
 from weaveipam.integrations.migration.cluster import SourcePool
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Address
+from weaveipam.routing.pods.overlaps import Surroundings
 from weaveipam.routing.pods.prefixes import prefix_of
-from weaveipam.routing.pods.underlay import find_shadowed_route, read_underlay, why_unroutable
+from weaveipam.routing.pods.underlay import read_underlay
 
-_REMEDY = (
-    "It will not be routed. If pods use it, keep the old pod network, and use a live migration to move them "
-    "to another range"
-)
+_REMEDY = "If pods use it, keep the old pod network, and use a live migration to move them to another range"
 
 
 def warn_about_overlaps(pools: Iterable[SourcePool]) -> None:
@@ -28,11 +26,13 @@ def warn_about_overlaps(pools: Iterable[SourcePool]) -> None:
     except OSError as error:
         note(f"warning: cannot check whether the pools overlap this host's networks: {error}")
         return
+    surroundings = Surroundings(underlay, nodes, nodes)  # any node may be the one that refuses a range
     for pool in pools:
-        prefixes = [prefix_of(pool.family, pool.range)]
-        unroutable = why_unroutable(prefixes, underlay, nodes, _REMEDY)
-        if why := unroutable or find_shadowed_route(prefixes, underlay, nodes):
-            note(f"warning: pool {pool.name}: {why}")
+        prefix = prefix_of(pool.family, pool.range)
+        if why := surroundings.why_refused(prefix, is_named=True):
+            note(f"warning: pool {pool.name}: {why}. It will not be routed. {_REMEDY}")
+        elif why := surroundings.describe_overlap(prefix):
+            note(f"warning: pool {pool.name}: {why}. Otherwise the pool needs another range. {_REMEDY}")
 
 
 def _node_addresses() -> Iterator[Address]:

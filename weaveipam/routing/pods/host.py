@@ -30,6 +30,7 @@ from weaveipam.routing.kernel.routes import MAIN_TABLE
 from weaveipam.routing.model import POD_DEVICES, Address, MemberRange, NodeRoute, Prefix, RoutedPool, View
 from weaveipam.routing.pods.forwarding import enable_forwarding
 from weaveipam.routing.pods.ipv6 import why_no_ipv6
+from weaveipam.routing.pods.overlaps import Surroundings, filter_routable, is_named, without_nodes
 from weaveipam.routing.pods.plan import Plan
 from weaveipam.routing.pods.prefixes import prefix_of
 from weaveipam.routing.pods.route_table import Hop, KernelRoute, RouteMark, RouteTable, marked_tables
@@ -44,14 +45,7 @@ from weaveipam.routing.pods.tunnel import (
 )
 from weaveipam.routing.pods.tunnel_choice import NextHops
 from weaveipam.routing.pods.tunnel_peers import TunnelPeers
-from weaveipam.routing.pods.underlay import (
-    Underlay,
-    api_service,
-    contains,
-    find_shadowed_route,
-    read_underlay,
-    why_unroutable,
-)
+from weaveipam.routing.pods.underlay import Underlay, api_service, read_underlay
 from weaveipam.routing.pods.uplinks import read_uplinks
 from weaveipam.system.log import PlainLog
 
@@ -65,7 +59,7 @@ class ReconcileResult(NamedTuple):
     prefixes: tuple[Prefix, ...]
     """The prefixes of all routed pools."""
     unrouted: Mapping[str, str]
-    """The reason why each of the other pools is not routed, by pool name."""
+    """The reason why a pool or one of its ranges is not routed, by pool name."""
     sources: Mapping[int, str]
     """The pool from which this node needs a tunnel address, by IP version."""
     mtu: int
@@ -145,10 +139,11 @@ class Host:
         underlay = read_underlay(self._netlink, own_address, tunnel)
         all_pools = view.pools
         optional = {pool.name for pool in view.pools if self._may_lack_routes(pool)}
-        view, overlaps = self._filter_routable(view, underlay)
+        other_nodes = _other_nodes(view)
+        own = {it for it in (own_address, view.nodes.get(view.name)) if it is not None}
+        view, overlaps = filter_routable(view, Surroundings(underlay, own, other_nodes), self._config.pools)
         secondary_networks = optional.intersection(view.unrouted)
         hops = NextHops(self._config.mode, underlay, own_address, sources)
-        other_nodes = _other_nodes(view)
         uplinks = self._find_uplinks(underlay, own_address, other_nodes, tunnel)
         versions = {prefix.version for pool in view.pools for prefix in pool.prefixes}
         far_nodes = hops.far(other_nodes, versions)
@@ -170,7 +165,7 @@ class Host:
             hops.sources = {version: source for version, source in sources.items() if version == Family.V4}
         self._report_pools(view.unrouted, overlaps, secondary_networks)
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
-        enable_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
+        enable_forwarding({it.version for it in prefixes}, uplinks | underlay.default_devices, self._log)
         if hops.tunnel and own_address is not None:
             hops.peers = TunnelPeers(self._netlink, hops.tunnel, own_address.version, has_ipv6=not no_ipv6)
         refused = self._sync_routes(view, hops, far_nodes, why)
@@ -257,7 +252,7 @@ class Host:
             )
             peers.reconcile(far_nodes, keep_others=True)
         installed_routes = self._table.read(hops.tunnel)
-        routes = self._plan_routes(view, installed_routes, peers)
+        routes = self._plan_routes(without_nodes(view), installed_routes, peers)
         refused = self._table.reconcile(installed_routes, routes, hops.hop, why)
         if peers is not None:
             tunnelled = {
@@ -302,52 +297,11 @@ class Host:
                 leftovers = RouteTable(self._netlink, mark, self._log)
                 leftovers.reconcile(leftovers.read(), (), lambda _: Hop(None), why)
 
-    def _filter_routable(self, view: View, underlay: Underlay) -> tuple[View, dict[str, str]]:
-        """
-        Returns the view without the pools whose routes would make hosts unreachable.
-
-        A pool that already has routes stays in the view, because its pods depend on them. This happens if the
-        host joins an overlapping network after the pool was routed. The second result describes the overlap
-        of each such pool, and of each pool that shadows a route of the host, by pool name.
-        """
-        nodes = [node for node in view.nodes.values() if node is not None]
-        problems = {pool.name: self._why_unroutable(pool, underlay, nodes) for pool in view.pools}
-        routed = {installed.prefix for installed in self._table.read()} if any(problems.values()) else set()
-        pools, unrouted, overlaps = [], dict(view.unrouted), {}
-        for pool in view.pools:
-            why = problems[pool.name]
-            if why is None:
-                pools.append(pool)
-                if shadowed := find_shadowed_route(pool.prefixes, underlay, nodes):
-                    overlaps[pool.name] = shadowed
-            elif any(contains(outer, inner) for outer in pool.prefixes for inner in routed):
-                pools.append(pool)
-                overlaps[pool.name] = why
-            else:
-                unrouted[pool.name] = why
-        return replace(view, pools=tuple(pools), unrouted=unrouted), overlaps
-
-    def _why_unroutable(self, pool: RoutedPool, underlay: Underlay, nodes: Collection[Address]) -> str | None:
-        """Returns the result of `why_unroutable` for a pool, with a remedy that fits the configuration."""
-        if self._is_named(pool):
-            return why_unroutable(pool.prefixes, underlay, nodes)
-        remedy = (
-            f"If it is for a second network, run: weaveipam pool change {pool.name} --manual. "
-            "Otherwise give it ranges that are in no network of the hosts"
-        )
-        if pool.manual:
-            remedy = "Use it only for secondary pod interfaces"
-        return why_unroutable(pool.prefixes, underlay, nodes, remedy)
-
-    def _is_named(self, pool: RoutedPool) -> bool:
-        """Returns whether `routes.pools` selects the pool without relying on the wildcard `*`."""
-        return "*" not in self._config.pools or pool.name in self._config.pools
-
     def _may_lack_routes(self, pool: RoutedPool) -> bool:
         """Returns whether the pool may be for a secondary network, so that not routing it is no error."""
         service = api_service()
         has_services = service is not None and any(service in prefix for prefix in pool.prefixes)
-        return pool.manual and not self._is_named(pool) and not has_services
+        return pool.manual and not is_named(pool, self._config.pools) and not has_services
 
     def _report_pools(
         self, unrouted: Mapping[str, str], overlaps: Mapping[str, str], secondary_networks: Collection[str]

@@ -8,7 +8,7 @@ whether the routes for a pool would cut the host off from its own network.
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -61,6 +61,8 @@ class Underlay:
     """The name of each device in `assigned`, by index."""
     routes: tuple[StaticRoute, ...] = ()
     """The configured routes of the main table, except default routes and routes to single local pods."""
+    default_devices: frozenset[int] = frozenset()
+    """The indexes of the devices of the default routes."""
 
     def is_neighbour(self, node: Address, *, on_segment: bool = False) -> bool:
         """
@@ -109,72 +111,13 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
         for device, gateway in route.hops
         if route.prefix.prefixlen and (gateway or route.prefix.num_addresses > 1)
     )
-    return Underlay(
-        assigned, gateways, without_segment, {device: name_of(device) for device in links}, static
-    )
+    names = {device: name_of(device) for device in links}
+    default_devices = frozenset(device for device, _ in default_hops(routes))
+    return Underlay(assigned, gateways, without_segment, names, static, default_devices)
 
 
 def _is_static(header: RouteHeader) -> bool:
     return header.protocol in _CONFIGURED and header.table == MAIN_TABLE and header.kind == RTN_UNICAST
-
-
-def why_unroutable(
-    prefixes: Iterable[Prefix],
-    underlay: Underlay,
-    nodes: Iterable[Address],
-    remedy: str = "Remove the pool from routes.pools, or give it ranges that are in no network of the hosts",
-) -> str | None:
-    """
-    Returns why routing a pool would make hosts unreachable and how to fix that, or None if it is safe.
-
-    Args:
-        prefixes: The prefixes of the pool.
-        underlay: This host's subnets and gateways.
-        nodes: The addresses of all nodes.
-        remedy: What to suggest if the pool overlaps the hosts' networks.
-    """
-    node_list, service = list(nodes), api_service()
-    for prefix in prefixes:
-        if service is not None and service in prefix:
-            return (
-                f"its range {prefix} contains {service}, the address of Kubernetes' own Service, so pods and "
-                "Services would share addresses. Give the pool ranges that Services do not have"
-            )
-        overlaps = {
-            f"{interface.network}, which this host is connected to on {underlay.device_names[device]}": True
-            for interface, device in underlay.assigned
-            if contains(prefix, interface.network)
-        }
-        overlaps |= {
-            f"{gateway}, the default gateway of this host": gateway in prefix for gateway in underlay.gateways
-        }
-        overlaps |= {f"{node}, the address of a node": node in prefix for node in node_list}
-        for overlap in (text for text, applies in overlaps.items() if applies):
-            return f"its range {prefix} contains {overlap}, so routes would make hosts unreachable. {remedy}"
-    return None
-
-
-def find_shadowed_route(
-    prefixes: Collection[Prefix], underlay: Underlay, nodes: Collection[Address]
-) -> str | None:
-    """
-    Describes a route of the host to a network inside a pool, and the remedy. Returns None if there is none.
-
-    Routes through a node, or through an address of the pool, belong to a pod network and are ignored. Other
-    routes can lead to pods too, so unlike the result of `why_unroutable`, this must not stop the routing.
-    """
-    node_set = set(nodes)
-    for route in underlay.routes:
-        for prefix in prefixes:
-            if not contains(prefix, route.prefix):
-                continue
-            if route.gateway is None or not (route.gateway in prefix or route.gateway in node_set):
-                return (
-                    f"its range {prefix} contains the destination of this host's route {route}, so routes to "
-                    "pods can make that network unreachable. Give the pool ranges outside that network, or "
-                    "delete the route if it only leads to pods"
-                )
-    return None
 
 
 def api_service() -> Address | None:

@@ -135,5 +135,6 @@ def check_gateways(ipam: Ipam, allocation: Allocation) -> None:
                 f"pool {assigned.pool} has no gateway for the range of "
                 f"{format_address(assigned.family, assigned.range.start)}/{prefix_length}, "
                 "and the main plugin needs one",
-                f"weaveipam pool change {assigned.pool} --gateway ADDRESS, or specify one in ipam.gateway",
+                f"weaveipam pool change {assigned.pool} --gateway ADDRESS, or specify one in ipam.gateway. "
+                "The option replaces all gateways, so repeat it for those in `weaveipam pools -o wide`",
             )

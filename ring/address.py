@@ -233,6 +233,11 @@ def format_range(family: Family, addresses: Range) -> str:
     return f"{first}-{format_address(family, addresses.stop - 1)}"
 
 
+def format_ranges(family: Family, ranges: Iterable[Range]) -> list[str]:
+    """Each range as `format_range` writes it."""
+    return [format_range(family, addresses) for addresses in ranges]
+
+
 def blocks(addresses: Range) -> Iterator[Range]:
     """
     The fewest aligned power-of-two blocks that make up a range, in address order.

@@ -65,11 +65,13 @@ def test_keys_removed_from_the_file_return_to_their_default(key: str) -> None:
 
 
 def test_keys_in_the_file_override_commands() -> None:
-    """Settings in the file override commands, even if a command has changed them since the last reload."""
+    """Settings in the file override commands, but an address that a command has excluded stays excluded."""
     said = {**P, "limit": 5, "exclude": ["10.0.0.9"]}
     held = apply_patch(parse_pool(said), {"limit": 7, "exclude": ["10.0.0.10"], "vlan": 9})
 
-    assert parse_pool({**said, "vlan": 9}) == merge_pool(held, said, [said])
+    assert parse_pool({**said, "vlan": 9, "exclude": ["10.0.0.9-10.0.0.10"]}) == merge_pool(
+        held, said, [said]
+    )
 
 
 def test_labels_and_preallocations_are_merged() -> None:

@@ -103,6 +103,14 @@ def schemas() -> dict[str, Schema]:
         "parent": {"description": "The pool from which to take a free block.", **nullable(TEXT)},
         "selector": {"description": "Selects the parent pool by its labels.", **nullable(TEXT)},
     }
+    additions = {
+        key: {"description": description, **nullable({"type": "array", "items": TEXT})}
+        for key, description in (
+            ("add_ranges", "Ranges to add. Range settings such as `gateway` then apply only to them."),
+            ("add_exclude", "Addresses to exclude, in addition to those that are excluded."),
+            ("add_reserve", "Addresses to reserve, in addition to those that are reserved."),
+        )
+    }
     new = _object("The settings of a new pool.", in_request | sources, "name", "ranges", is_request=True)
     return by_schema_name | {
         "PoolDefinition": _object(
@@ -110,5 +118,5 @@ def schemas() -> dict[str, Schema]:
         ),
         "NewPool": {**new, "examples": [{"name": "vms", "ranges": ["10.40.0.0/24"]}]},
         "PoolReplacement": _object("All settings of a pool.", in_request, "ranges", is_request=True),
-        "PoolPatch": _object("The settings to change.", in_request, is_request=True),
+        "PoolPatch": _object("The settings to change.", in_request | additions, is_request=True),
     }

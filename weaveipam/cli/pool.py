@@ -99,6 +99,8 @@ def create(
 
 
 @common(
+    "weaveipam pool change blue --add-range 10.65.0.0/16",
+    "weaveipam pool change blue --add-exclude 10.64.0.10-10.64.0.19",
     "weaveipam pool change blue --limit 200 --label zone=a",
     "weaveipam pool change blue --clear gateway --label zone-",
     "weaveipam pool change blue --range 10.64.0.0/17 --gateway 10.64.0.1 --drain --timeout 3600",
@@ -108,6 +110,15 @@ def create(
 @pool.command()
 @click.argument("name", metavar="NAME", shell_complete=complete_pool)
 @pool_options
+@click.option(
+    "--add-range",
+    "add_ranges",
+    metavar="R",
+    multiple=True,
+    help="Add a range, and keep the existing ones. Options such as --gateway then apply only to that range.",
+)
+@click.option("--add-exclude", metavar="R", multiple=True, help="Exclude these addresses too.")
+@click.option("--add-reserve", metavar="R", multiple=True, help="Reserve these addresses too.")
 @click.option(
     "--clear",
     metavar="KEY",
@@ -121,13 +132,20 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
     """
     Change the settings of a pool.
 
-    An option replaces the previous value for all ranges of the pool. Labels and preallocations are added to
-    the existing ones; remove them with --label K- and --preallocate NAME=. With --range, specify all ranges
-    and their options. With --file, the file and the options replace the entire pool definition. You cannot
-    remove addresses that are in use.
+    An option replaces the previous value for all ranges of the pool, so --range, --exclude and --reserve
+    replace whole lists. To append to a list, use --add-range, --add-exclude or --add-reserve. Labels and
+    preallocations are added to the existing ones; remove them with --label K- and --preallocate NAME=. With
+    --range, specify all ranges and their options. With --file, the file and the options replace the entire
+    pool definition.
+
+    You cannot remove addresses that are in use. If a change frees excluded or reserved addresses, the command
+    prints a warning.
     """
     is_replacement = options["file"] is not None
-    table = table_of_options(name, options) | dict.fromkeys(clear)
+    additions = {key: options[key] for key in ("add_ranges", "add_exclude", "add_reserve") if options[key]}
+    if additions and is_replacement:
+        raise click.UsageError("--file replaces the whole pool, so add the addresses to the file instead")
+    table = table_of_options(name, options) | dict.fromkeys(clear) | additions
     if len(table) == 1 and not is_replacement:
         raise click.UsageError("add an option that changes the pool")
     _change("PUT" if is_replacement else "PATCH", path_of("v1", "pools", name), timeout, table, drain=drain)
@@ -187,6 +205,8 @@ def _change(method: str, path: str, timeout: float, body: object = None, *, drai
     document = ask_with_consensus(method, path, timeout, body, drain="true" if drain else None)
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
+    for warning in document.get("warnings", ()):
+        note(f"warning: {warning}")
     if pool is not None:
         warn_about_pools(lambda: [pool])
 

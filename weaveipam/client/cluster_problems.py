@@ -263,7 +263,8 @@ def _full_pools(
         cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
         remedy = (
             "Add a range to the pool's definition in your Helm values, configuration file or WeavePool, or "
-            f"see `weaveipam pool change {name} --help`. For a Multus network, widen the range in its NAD."
+            f"run `weaveipam pool change {name} --add-range CIDR`. For pods on Kubernetes, kube-proxy's "
+            "clusterCIDR must contain the new range first. For a Multus network, widen the range in its NAD."
         )
         if pool["unreachable"]:
             cause += f", and {pool['unreachable']} belong to unreachable members"

@@ -475,7 +475,8 @@ def update_pool(
             until they are free.
         wait: Seconds to wait for the drain, and for the members to agree on the change. Defaults to 8.
         settings: The settings to change. None resets a setting to its default. If you pass `ranges`, also
-            repeat the settings that belong to the ranges, such as `gateway`.
+            repeat the settings that belong to the ranges, such as `gateway`. To append to a list instead,
+            pass `add_ranges`, `add_exclude` or `add_reserve`.
 
     Raises:
         NoSuchPoolError: the pool does not exist.

@@ -3,15 +3,17 @@ Merges a pool's table in the configuration file into the existing pool, during a
 
 This is a three-way merge, like `kubectl apply`. Settings in the file are applied, settings that were never in
 the file keep their values in the cluster, and settings that were removed from the file are reset to their
-defaults.
+defaults. `exclude` and `reserve` are merged address by address, so a reload frees only the addresses that
+were removed from the file.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 from typing import Any, TypeAlias
 
-from ring.address import Family, Range, format_range, meeting, parse_range, union
+from ring.address import Family, Range, format_ranges, meeting, parse_range, subtract, union
 from weaveipam.config.gateways import gateway_entries
 from weaveipam.config.pool_patch import MERGED_KEYS
 from weaveipam.config.pool_printer import attributes_table, pool_table
@@ -19,9 +21,11 @@ from weaveipam.config.pools import has_subnets, parse_pool
 from weaveipam.config.range_drafts import cidr_length, overlapping, range_tables, written_of
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import Pool, PoolRange
+from weaveipam.core.protocol.wording import listed
 
 _Values: TypeAlias = Mapping[str, Any]
 _FamilyRange: TypeAlias = tuple[Family, Range]
+_ADDRESS_SETS = ("exclude", "reserve")
 
 
 def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values]) -> Pool:
@@ -60,7 +64,44 @@ def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values
         }
         for entry, family_range in _range_entries(settings)
     ]
+    for key in _ADDRESS_SETS:
+        if kept := _kept_addresses(current, key, tables):
+            merged[key] = [*_texts(settings.get(key)), *kept]
     return parse_pool(merged, current)
+
+
+def describe_kept(merged: Pool, settings: _Values) -> str:
+    """Returns a note if a pool's table lists exclusions or reservations, but not all that the pool keeps."""
+    entries = (settings, *range_tables(settings["ranges"]))
+    return "; ".join(
+        f"{key} also keeps {listed(kept)}, which the file lacks. To free that, use pool change --{key}"
+        for key in _ADDRESS_SETS
+        if any(key in entry for entry in entries) and (kept := _kept_addresses(merged, key, [settings]))
+    )
+
+
+def _kept_addresses(current: Pool, key: str, tables: Sequence[_Values]) -> list[str]:
+    """
+    Returns the addresses in a pool's `exclude` or `reserve` that no version of the file has listed there.
+
+    `tables` are the pool's table in the file, and then its former tables. Addresses outside the ranges of the
+    first table are omitted.
+    """
+    entries = (entry for table in tables for entry in (table, *range_tables(table["ranges"])))
+    in_file = [parse_range(text) for entry in entries for text in _texts(entry.get(key))]
+    ranges = [family_range for _, family_range in _range_entries(tables[0])]
+    kept: list[str] = []
+    for family in Family:
+        written = (getattr(written_of(part), key) for part in current.ranges if part.family is family)
+        others = subtract(chain.from_iterable(written), (each for of, each in in_file if of is family))
+        inside = (meeting(others, addresses) for of, addresses in ranges if of is family)
+        kept += format_ranges(family, chain.from_iterable(inside))
+    return kept
+
+
+def _texts(value: str | Sequence[str] | None) -> Sequence[str]:
+    """Returns the entries of a setting that accepts one string or a list."""
+    return [value] if isinstance(value, str) else value or ()
 
 
 def _range_entries(table: _Values) -> list[tuple[dict[str, Any], _FamilyRange]]:
@@ -110,12 +151,6 @@ class _ExistingSettings:
             settings = {**attributes_table(parts[0].attributes), **_link_entry(parts[0], new_range)}
             if gateway := self._gateways.get((family, parts[0].range)):
                 settings["gateway"] = gateway
-        written = [written_of(part) for part in parts]
-        excluded = (addresses for piece in written for addresses in piece.exclude)
-        reserved = (addresses for piece in written for addresses in piece.reserve)
-        for key, ranges in (("exclude", excluded), ("reserve", reserved)):
-            if inside := [overlap for addresses in ranges if (overlap := addresses.meet(new_range))]:
-                settings[key] = [format_range(family, addresses) for addresses in inside]
         return {key: value for key, value in settings.items() if key in keys}
 
 

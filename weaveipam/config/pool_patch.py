@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from weaveipam.config.pool_additions import require_gateways, split_additions, with_additions
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import NON_SUBNET_KINDS, parse_pool
 from weaveipam.config.range_drafts import range_tables
@@ -38,6 +39,7 @@ def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
     Args:
         current: The existing pool.
         settings: The settings to change, in the form that `parse_pool` accepts. None removes a setting.
+            The keys of `pool_additions` append to a list instead of replacing it.
 
     Raises:
         ValueError: the settings are invalid, or they replace the ranges without repeating settings that the
@@ -48,7 +50,7 @@ def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
     subnets = current.kind not in NON_SUBNET_KINDS and not settings.get("services", current.services)
     table = pool_table(current, subnets=subnets)
     ranges = range_tables(table["ranges"])
-    settings = {**settings, "name": current.name}
+    settings, additions = split_additions({**settings, "name": current.name})
     if settings.get("ranges") is None:
         settings.pop("ranges", None)
     for key in MERGED_KEYS:
@@ -62,7 +64,13 @@ def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
             ranges = [{**entry, "dns": without_unset({**entry.get("dns", {}), **dns})} for entry in ranges]
         unchanged_keys = [key for key in ("range", *RANGE_SETTING_KEYS) if key not in settings]
         table["ranges"] = [{key: entry[key] for key in unchanged_keys if key in entry} for entry in ranges]
-    return parse_pool(without_unset({**table, **settings}), current)
+    table = without_unset({**table, **settings})
+    if not additions:
+        return parse_pool(table, current)
+    extended = parse_pool(with_additions(current, table, additions), current)
+    if "add_ranges" in additions:
+        require_gateways(current, extended, additions)
+    return extended
 
 
 def _reject_lost_settings(ranges: Sequence[Mapping[str, Any]], settings: Mapping[str, Any]) -> None:
@@ -76,7 +84,8 @@ def _reject_lost_settings(ranges: Sequence[Mapping[str, Any]], settings: Mapping
     ]
     if lost:
         raise ValueError(
-            f"ranges: add {', '.join(lost)} too, as the old ranges had them, or set them to null"
+            f"ranges: add {', '.join(lost)} too, as the old ranges had them, or set them to null. "
+            "To keep the old ranges and add one, use --add-range, or add_ranges in the HTTP API"
         )
 
 

@@ -18,7 +18,7 @@ from weaveipam.config.config import HOST_LABEL, OPTIONS, Config
 from weaveipam.config.gateways import for_display
 from weaveipam.config.pool_change_order import PoolStep, order_changes
 from weaveipam.config.pool_holds import why_hold_is_lost
-from weaveipam.config.pool_merge import merge_pool
+from weaveipam.config.pool_merge import describe_kept, merge_pool
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
@@ -43,7 +43,7 @@ class PoolOutcome:
     overridden by one.
     """
     detail: str = ""
-    """Why the pool was rejected or ignored."""
+    """Why the pool was rejected or ignored, or a warning about excluded or reserved addresses."""
     differences: tuple[Difference, ...] = field(default=(), compare=False)
     """The settings that would change. They are filled in only for a dry run."""
 
@@ -60,6 +60,8 @@ class ReloadPlan:
     """The pools to create or change, in an order that avoids overlaps if there is such an order."""
     others: tuple[PoolOutcome, ...] = ()
     """The outcomes for all other pools, which are known without consulting other members."""
+    notes: Mapping[str, str] = field(default_factory=dict)
+    """By pool name, the exclusions and reservations that stay although the file lacks them."""
 
 
 def option_values(config: Config) -> dict[str, Any]:
@@ -110,7 +112,8 @@ def plan(running: Config, new: Config, cluster_pools: Sequence[Pool] | None) -> 
             PoolOutcome(name, "unchanged" if name in configured else "unlisted") for name in remaining
         ]
         return ReloadPlan(applied, restart, others=(*untouched, *ignored))
-    targets, rejected = _merge_pools(configured, current, _pool_tables(new), _pool_tables(running))
+    tables = _pool_tables(new)
+    targets, rejected = _merge_pools(configured, current, tables, _pool_tables(running))
     changed = {target.name for target in targets if not is_identical([current.get(target.name)], [target])}
     unchanged = [PoolOutcome(target.name, "unchanged") for target in targets if target.name not in changed]
     unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - configured.keys())]
@@ -119,6 +122,7 @@ def plan(running: Config, new: Config, cluster_pools: Sequence[Pool] | None) -> 
         restart,
         order_changes(current, [target for target in targets if target.name in changed]),
         (*unchanged, *unlisted, *rejected),
+        {pool.name: note for pool in targets if (note := describe_kept(pool, tables[pool.name][0]))},
     )
 
 

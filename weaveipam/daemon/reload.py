@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import takewhile
 
 from weaveipam.config.config import Config
+from weaveipam.config.freed_addresses import freed_addresses
 from weaveipam.config.pool_change_order import PoolStep
 from weaveipam.config.reload_plan import (
     Difference,
@@ -147,7 +148,7 @@ class Reloader:
                 applied += ("keyring",)
                 options += (Difference("keyring", list(used), list(stored)),)
         pools = [*reload_plan.others, *map(_predict_outcome, reload_plan.steps)]
-        return Reloaded(applied, reload_plan.restart, _sorted(pools), options)
+        return Reloaded(applied, reload_plan.restart, _with_notes(pools, reload_plan), options)
 
     async def _apply(self, wait_s: float) -> Reloaded:
         new_config = await asyncio.to_thread(self._read)
@@ -210,7 +211,7 @@ class Reloader:
                 outcomes += [PoolOutcome(untried.wanted.name, "refused", late) for untried in steps[index:]]
                 break
             outcomes.append(await self._change_pool(step, left_s))
-        return _sorted(outcomes)
+        return _with_notes(outcomes, reload_plan)
 
     async def _confirm_unchanged(
         self, outcomes: Sequence[PoolOutcome], cluster_pools: Sequence[Pool], wait_s: float
@@ -248,7 +249,10 @@ class Reloader:
             response = await self._ask(ChangePool(name, step.base, step.wanted, wait_s=wait_s))
         if isinstance(response, Refusal):
             return _refused_outcome(name, response)
-        return PoolOutcome(name, "created" if step.base is None else "changed")
+        outcome = await asyncio.to_thread(_successful_outcome, step)
+        if outcome.detail:
+            self._report(Report.warning("config-warning", detail=outcome.detail))
+        return outcome
 
     async def _create(self, steps: Sequence[PoolStep], wait_s: float) -> Response:
         """Creates the pools' networks, and then creates all the pools atomically in one decision."""
@@ -284,11 +288,22 @@ def _predict_outcome(step: PoolStep) -> PoolOutcome:
     if step.blocked_by:
         why = f"{Reason.CONFLICT.value}: pool {step.blocked_by} has some of its addresses"
         return PoolOutcome(name, "refused", why, differences)
-    return PoolOutcome(name, "created" if step.base is None else "changed", "", differences)
+    return replace(_successful_outcome(step), differences=differences)
 
 
-def _sorted(outcomes: Iterable[PoolOutcome]) -> tuple[PoolOutcome, ...]:
-    return tuple(sorted(outcomes, key=lambda outcome: outcome.name))
+def _successful_outcome(step: PoolStep) -> PoolOutcome:
+    """Returns the outcome of a pool change to which the members agree."""
+    if step.base is None:
+        return PoolOutcome(step.wanted.name, "created")
+    return PoolOutcome(step.wanted.name, "changed", freed_addresses(step.base, step.wanted))
+
+
+def _with_notes(outcomes: Iterable[PoolOutcome], reload_plan: ReloadPlan) -> tuple[PoolOutcome, ...]:
+    """Returns the outcomes sorted by name. Those without a detail get the plan's note about their pool."""
+    return tuple(
+        replace(outcome, detail=outcome.detail or reload_plan.notes.get(outcome.name, ""))
+        for outcome in sorted(outcomes, key=lambda outcome: outcome.name)
+    )
 
 
 def report_warnings(config: Config, report: Callable[[Report], None]) -> None:

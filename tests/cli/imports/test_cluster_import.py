@@ -89,7 +89,7 @@ def test_pools_that_overlap_are_explained(place: Path) -> None:
     assert "weaveipam: these pools were not created: all\n" == said
     detail = answer["pools"][0]["detail"]
     assert "pool p has a part of these addresses: 10.32.0.0/24" in detail
-    assert "pool change p --range 10.32.0.0/24 --range 10.32.1.0" in detail
+    assert "pool change p --add-range 10.32.1.0" in detail
 
 
 def test_reservations_are_added_to_existing_pools(place: Path) -> None:

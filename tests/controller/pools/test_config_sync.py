@@ -150,6 +150,28 @@ async def test_a_change_and_its_rollback_keep_other_edits(site: Site, daemon: Da
     assert {"pods": [FIRST, THIRD]} == ranges(daemon)
 
 
+async def test_an_edit_that_frees_addresses_gets_a_warning(site: Site, daemon: Daemon) -> None:
+    """A dropped exclusion is reported for the ConfigMap and for a WeavePool, but a cancelled drain is not."""
+    await site.configure(pods=[FIRST])
+    async with site.leading(daemon):
+        allocate(daemon, "pod")
+        await site.configure(pods=[SECOND])
+        await site.until_told("pods", "Draining", FIRST)
+        await site.configure('exclude = ["10.32.0.7", "10.32.0.9"]', pods=[FIRST])
+        await site.until_ready(pods={"ranges": [FIRST], "exclude": ["10.32.0.7", "10.32.0.9"]})
+        assert not await site.events("AddressesFreed")
+
+        await site.configure('exclude = ["10.32.0.9"]', pods=[FIRST])
+        await site.until_ready(pods={"ranges": [FIRST], "exclude": ["10.32.0.9"]})
+        await site.admin.patch(POOLS, "pods", {"spec": {"exclude": None}})
+
+        async def has_both_warnings() -> bool:
+            events = await site.events("AddressesFreed")
+            return all(f"--add-exclude 10.32.0.{last}" in events for last in (7, 9))
+
+        await site.run.hasten(has_both_warnings)
+
+
 async def test_the_first_configuration_changes_nothing(site: Site, daemon: Daemon) -> None:
     """After an upgrade, earlier differences stay, and only later changes count."""
     await site.configure(pods=[SECOND], deleted=["10.40.0.0/24"])

@@ -29,7 +29,17 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from ring.address import Family, Range, format_address, format_range, meeting, parse_range, subtract, union
+from ring.address import (
+    Family,
+    Range,
+    format_address,
+    format_range,
+    format_ranges,
+    meeting,
+    parse_range,
+    subtract,
+    union,
+)
 from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome
 from weaveipam.cli.imports.reservation_labels import FINISHED, KEPT, UNRECORDED, ranges_patch, read_ranges
@@ -42,7 +52,7 @@ from weaveipam.core.protocol.values import (
     NAME_CHARACTERS_MAX,
 )
 from weaveipam.core.protocol.wording import listed
-from weaveipam.integrations.migration.cluster import SourcePool, format_ranges
+from weaveipam.integrations.migration.cluster import SourcePool
 from weaveipam.integrations.migration.entries import Address, Attachment, SourceEntry
 from weaveipam.integrations.migration.range_index import RangeIndex, Ranges, as_range
 
@@ -564,11 +574,10 @@ def _find_conflict(pool: Pool, source_pool: SourcePool) -> str:
         return ""
     present = ", ".join(format_ranges(source_pool.family, overlap))
     missing = format_ranges(source_pool.family, subtract((source_pool.range,), overlap))
-    options = " ".join(f"--range {text}" for text in (*pool["ranges"], *missing))
+    options = " ".join(f"--add-range {text}" for text in missing)
     return (
         f"pool {name} has a part of these addresses: {present}. "
-        f"Add the others, and import again: weaveipam pool change {name} {options} (repeat the ranges' "
-        "options, such as --gateway)"
+        f"Add the others, and import again: weaveipam pool change {name} {options}"
     )
 
 

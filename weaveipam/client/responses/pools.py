@@ -1,6 +1,6 @@
 """The response types for pools and networks."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from weaveipam.client.responses.common import (
     DaemonState,
@@ -69,6 +69,8 @@ class PoolChanged(TypedDict):
 
     pool: ChangedPool | None
     """The pool after the change, or null if it was deleted."""
+    warnings: NotRequired[list[str]]
+    """Present if the change has freed addresses that were excluded, reserved or a gateway."""
 
 
 class PoolChanges(DaemonState):

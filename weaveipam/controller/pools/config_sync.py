@@ -22,7 +22,7 @@ from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import Table, addresses_in, is_same
-from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining_condition
+from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining_condition, freed_event
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
@@ -181,11 +181,10 @@ class ConfigSync:
         """Applies the first step of a plan, which does not have to wait for a range to drain."""
         current = self._pools.tables.get(name)
         if pool_plan.now and not (current and is_same(pool_plan.now, parse_pool(current), exactly=True)):
+            earlier = state.drains.get(name, Drain())
             # Save the drain state first, so that the next leader can undo the change if this leader stops
             # halfway.
-            state.drains[name] = (
-                state.drains.get(name, Drain()).plus(pool_plan.drain).plus(Drain(pool_plan.added))
-            )
+            state.drains[name] = earlier.plus(pool_plan.drain).plus(Drain(pool_plan.added))
             await state.write()
             await self._pools.put(name, pool_plan.now)
             version = item["metadata"]["resourceVersion"]  # gives each change a distinct event
@@ -194,6 +193,8 @@ class ConfigSync:
             if pool_plan.leaving:
                 message = f"pool {name} no longer allocates {listed(texts_of(pool_plan.leaving))}"
                 await self._record(item, Event(DRAINING, message))
+            if current and (event := freed_event(current, pool_plan.now, earlier.reserved)):
+                await self._record(item, event)
             if warning := node_in_pool(pool_plan.now, await self._manager.daemon.members()):
                 await self._record(item, Event("ContainsNode", warning))
             if warning := ignored_settings(self._pools.tables.get(name, {})):

@@ -27,6 +27,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.config.freed_addresses import freed_addresses
 from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
@@ -241,6 +242,8 @@ class PoolSync:
         generation = item["metadata"]["generation"]  # gives each change a distinct event
         message = f"the members have agreed to generation {generation} of pool {pool}"
         await self._recorder.record(POOLS, item, Event("Changed", message, is_warning=False))
+        if table and (event := freed_event(table, self.table(pool), _draining_ranges(item))):
+            await self._recorder.record(POOLS, item, event)
         if warning := node_in_pool(self.table(pool), await self._daemon.members()):
             message = f"{warning}. Or set spec.manual to true"
             await self._recorder.record(POOLS, item, Event("ContainsNode", message))
@@ -371,6 +374,12 @@ def draining_condition(plan: Plan, obstacle: str) -> Condition:
         f"and are removed when all are free. To keep them, add them back. The removal is pending: {obstacle}"
     )
     return Condition("Ready", is_true=True, reason=DRAINING, message=message)
+
+
+def freed_event(before: Table, after: Table, draining: Collection[str]) -> Event | None:
+    """Returns the warning about an edit that has freed addresses, other than those of a cancelled drain."""
+    warning = freed_addresses(parse_pool(before), parse_pool(after), draining)
+    return Event("AddressesFreed", warning) if warning else None
 
 
 def was_applied(item: Object) -> bool:

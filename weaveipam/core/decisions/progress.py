@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
+from ring.address import Family, format_ranges, meeting, subtract
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.attendance import Attendance
@@ -24,7 +25,9 @@ from weaveipam.core.decisions.obstacles import (
 from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.messages.voting import AddressUse
 from weaveipam.core.protocol.name_pools import describe_address_range
-from weaveipam.core.protocol.wording import listed
+from weaveipam.core.protocol.requests.pools import Change, ChangePool
+from weaveipam.core.protocol.values import Pool
+from weaveipam.core.protocol.wording import NAMED_MAX, listed
 from weaveipam.core.state.membership_view import Advise, MembershipView, display_name, with_advice
 
 
@@ -171,6 +174,33 @@ def _blocking_members(proposal: Proposal | None, electors: Collection[Peer]) -> 
 def survivors_problem(proposal: Proposal | None) -> str:
     """Returns `Proposal.survivors_problem` once enough members have promised; empty until then."""
     return proposal.survivors_problem() if proposal is not None and proposal.is_promised() else ""
+
+
+def describe_change_in_use(change: Change | None, uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
+    """Explains why a change that removes addresses in use is rejected, with the harmless advice first."""
+    release = f"{in_use(uses)}; stop their holders and then release them, or wait for that with"
+    if not isinstance(change, ChangePool) or change.base is None or change.wanted is None:
+        return f"{release} --drain, which stops allocating from the pool"
+    drain = "`pool change --drain`, which stops allocating the addresses that are removed"
+    removed, added = _ranges_beyond(change.base, change.wanted), _ranges_beyond(change.wanted, change.base)
+    if not (removed and added):
+        return f"{release} {drain}"
+    options = " ".join(f"--add-range {text}" for text in added[:NAMED_MAX])
+    return (
+        f"the change would remove {listed(removed)}, which is {in_use(uses)}. To keep the existing ranges, "
+        f"use --add-range instead of --range, as in `weaveipam pool change {change.name} {options}`. To move "
+        f"the pool, do that first, and then repeat this change with {drain}"
+    )
+
+
+def _ranges_beyond(pool: Pool, other: Pool) -> list[str]:
+    """Returns the addresses of a pool that are in no range of another one."""
+    texts: list[str] = []
+    for family in Family:
+        others = [part.range for part in other.ranges if part.family is family]
+        for own in (part.range for part in pool.ranges if part.family is family):
+            texts += format_ranges(family, subtract([own], meeting(others, own)))
+    return texts
 
 
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:

@@ -46,7 +46,7 @@ from weaveipam.core.decisions.change_queue import CHANGES_MAX, ChangeQueue, Queu
 from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.decisions.name_lists import NameLists
 from weaveipam.core.decisions.obstacles import objection, still_running
-from weaveipam.core.decisions.progress import Progress, in_use, survivors_problem
+from weaveipam.core.decisions.progress import Progress, describe_change_in_use, survivors_problem
 from weaveipam.core.decisions.unanimous import proposal_class
 from weaveipam.core.protocol.decisions import Ballot
 from weaveipam.core.protocol.effects import SendMessage, Step
@@ -508,9 +508,8 @@ class Proposer:
                 pause_s = self._settings.repeat_s * PAUSE_MAX if following.is_draining else 0.0
                 self.proposal, self._retry.at = None, now + pause_s
             return []
-        detail = (
-            f"{in_use(self.proposal.uses)}; wait with --drain, or stop their holders and then release them"
-        )
+        first = self.changes.first
+        detail = describe_change_in_use(None if first is None else first.change, self.proposal.uses)
         return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
 
     def receive_accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:

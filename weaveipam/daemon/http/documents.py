@@ -110,8 +110,8 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
             return [*map(problem_document, problems)]
         case RingView():
             return [_run(response.ring, run) for whole in response.runs for run in _without_names(whole)]
-        case PoolChanged(pool):
-            return responses.PoolChanged(pool=None if pool is None else _pool_settings(pool))
+        case PoolChanged():
+            return pool_changed_document(response)
         case DecisionProgress():
             return _decision_progress(response)
         case Conflicts():
@@ -399,6 +399,14 @@ def _run(ring: RingId, run: Run) -> responses.Run:
         "author": run.author.name,
         "author_incarnation": incarnation_of(run.author),
     }
+
+
+def pool_changed_document(changed: PoolChanged, warning: str = "") -> responses.PoolChanged:
+    """Returns the result of a pool change, with a warning if there is one."""
+    document = responses.PoolChanged(pool=None if changed.pool is None else _pool_settings(changed.pool))
+    if warning:
+        document["warnings"] = [warning]
+    return document
 
 
 def _pool_settings(pool: Pool) -> responses.ChangedPool:

@@ -272,7 +272,8 @@ _POOLS = {
         "Change some settings of a pool. The settings apply to all its ranges, and `null` resets a"
         " setting to its default. The entries of `labels`, `preallocate` and `dns` are merged"
         " individually. If the body contains `ranges`, repeat the settings that belong to them, such"
-        " as `gateway` and `exclude`.",
+        " as `gateway` and `exclude`. To append to a list instead of replacing it, use `add_ranges`,"
+        " `add_exclude` or `add_reserve`.",
         _POOL_CHANGE,
         Body("PoolPatch"),
         _POOL,

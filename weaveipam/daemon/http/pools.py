@@ -22,6 +22,7 @@ from aiohttp import web
 from ring.address import Family, Range, format_range, parse_range
 from ring.limits import NAME_BYTES_MAX
 from weaveipam.config.file_formats import parse_body
+from weaveipam.config.freed_addresses import freed_addresses
 from weaveipam.config.pool_holds import why_hold_is_lost, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import apply_patch, apply_replacement, without_unset
 from weaveipam.config.pool_settings import name_problem
@@ -30,12 +31,13 @@ from weaveipam.config.tables import Table
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
-from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolList
+from weaveipam.core.protocol.requests.pools import ChangePool, GetPools, PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import HeldBlock, Pool
+from weaveipam.daemon.http.documents import pool_changed_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, reply
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, reply
 from weaveipam.daemon.http.schema import allocate_request
 from weaveipam.errors import RequestError
 
@@ -147,7 +149,11 @@ class _Handlers:
             return await self._unknown_pool_reply(name)
         with _as_request_error():
             updated = await asyncio.to_thread(change, current)
-        return await reply(await self.ask(ChangePool(name, current, updated, drain, wait_s)))
+        response = await self.ask(ChangePool(name, current, updated, drain, wait_s))
+        if isinstance(response, PoolChanged):
+            freed = await asyncio.to_thread(freed_addresses, current, updated)
+            return as_json(pool_changed_document(response, freed))
+        return await reply(response)
 
     async def delete(self, request: web.Request, query: Fields) -> web.Response:
         """Deletes a pool. It also succeeds if the pool does not exist."""

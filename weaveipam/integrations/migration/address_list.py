@@ -364,7 +364,7 @@ def _expand_block(text: str) -> list[Address]:
     if size > ADDRESSES_MAX:
         raise ValueError(
             f"{text} is a block of {size} addresses, and a key can have {ADDRESSES_MAX}; "
-            f"list those in use, or exclude it: weaveipam pool change POOL --exclude {text}"
+            f"list those in use, or exclude it: weaveipam pool change POOL --add-exclude {text}"
         )
     return [(family, address + offset) for offset in range(size)]
 

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_address, format_range, subtract, union
+from ring.address import Family, Range, format_address, format_range, format_ranges, subtract, union
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.address_list import PREFIX
 from weaveipam.integrations.migration.calico_selectors import translate
@@ -26,7 +26,6 @@ from weaveipam.integrations.migration.cluster import (
     SourceCluster,
     SourcePool,
     SpecKeys,
-    format_ranges,
     group_by_kind,
     list_field,
     mapping_field,

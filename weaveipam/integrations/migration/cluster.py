@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_range
+from ring.address import Family, Range
 from weaveipam.core.protocol.wording import nearest
 from weaveipam.integrations.migration.address_list import read_address
 from weaveipam.integrations.migration.entries import Fault, FormatError, SourceEntry, quote_short
@@ -162,8 +162,3 @@ def parse_subnet(text: object) -> tuple[Family, Range]:
         raise FormatError(str(error)) from None
     size = 1 << (family.bits - int(str(text).partition("/")[2] or family.bits))
     return family, Range(address - address % size, address - address % size + size)
-
-
-def format_ranges(family: Family, ranges: Iterable[Range]) -> list[str]:
-    """Formats ranges in the syntax of the configuration file."""
-    return [format_range(family, addresses) for addresses in ranges]

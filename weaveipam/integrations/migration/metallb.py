@@ -12,14 +12,13 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_range, parse_range
+from ring.address import Family, Range, format_range, format_ranges, parse_range
 from weaveipam.core.protocol.selectors import Selector
 from weaveipam.core.protocol.values import BY_NAME_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.cluster import (
     Object,
     SpecKeys,
-    format_ranges,
     group_by_kind,
     list_field,
     mapping_field,

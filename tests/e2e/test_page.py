@@ -8,6 +8,7 @@ import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import aiohttp
@@ -141,6 +142,27 @@ async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
         again = r"/c is reachable again\.|b is reachable again\. This also applies to c\./"
         await page.wait(f"{again}.test(document.querySelector('#events').innerText)")
         await page.wait_text("healthy", "#verdict")
+
+
+@pytest.mark.usefixtures("program")
+async def test_five_problems_are_visible_together(tmp_path: Path, page: Page) -> None:
+    """In an outage, no problem hides behind a scroll bar, and a full pool does not look as if it had room."""
+    full = {"pods": "10.32.0.0/29", "storage": "10.40.0.0/29", "vms": "10.50.0.0/29"}
+    pools = (*(f"{name}={cidr}" for name, cidr in full.items()), "lan=10.60.0.0/24")
+    await page.look(1400, 900)
+    with running("abc", pools, tmp_path) as cluster, serving_ui(cluster.daemons["a"].socket) as url:
+        first = cluster.daemons["a"]
+        for pool, number in product(full, range(5)):
+            first.ask("POST", "/v1/allocations", {"key": f"{pool}-{number}", "pool": pool})
+        first.ask("PATCH", "/v1/pools/lan", {"hold": ["10.60.0.20"]})
+        cluster.daemons["c"].kill()
+        await page.open(url)
+        for text in ("weaveipam peer remove c", "--clear hold", *(f"Pool {name} has no" for name in full)):
+            await page.wait_text(text, "#story")
+
+        assert len(await page.in_sight("#story li")) >= 5
+        assert await page.evaluate("story.scrollHeight <= story.clientHeight")
+        assert (await page.text("#pools")).count("none free") == len(full)
 
 
 @pytest.mark.usefixtures("program")

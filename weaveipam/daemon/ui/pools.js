@@ -14,6 +14,9 @@ const WORDS = {
 };
 const SHOWN = 4;
 
+// Reserved, cooling and unreachable addresses keep a pool below 100% although it has none to allocate.
+const fill = pool => (pool.used && !pool.free ? "none free" : `${percent(pool.used, pool.size)} used`);
+
 export class Pools {
   // `choose` is called with the name and the family of a pool.
   constructor(choose) {
@@ -50,7 +53,7 @@ export class Pools {
         onclick: () => choose(pool.name, pool.family),
       },
       el("span", {class: "pool-name"}, name),
-      el("span", {class: "pool-share"}, percent(pool.used, pool.size), " used"),
+      el("span", {class: "pool-share"}, fill(pool)),
       bar(pool),
       el(
         "span",

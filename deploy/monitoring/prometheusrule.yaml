@@ -116,11 +116,13 @@ spec:
             runbook: docs/monitoring.md#weaveipamconflict
 
         - alert: WeaveipamAllocationsRefused
-          expr: sum by (job) (increase(weaveipam_allocations_total{result="exhausted"}[10m])) > 0
+          # The gauge counts only clients that are still waiting, so a successful retry does not page.
+          expr: sum by (job) (weaveipam_refused_requests{reason="exhausted"}) > 0
+          for: 1m
           labels:
             severity: critical
           annotations:
-            summary: "{{ $value | humanize }} requests found no free address in the last 10 minutes."
+            summary: "{{ $value | humanize }} requests found no free address, and clients are still waiting."
             description: Run `weaveipam pools` to see which pool is full.
             runbook: docs/monitoring.md#weaveipamallocationsrefused
 
@@ -200,6 +202,15 @@ spec:
             description: Run `weaveipam announcements` to see the affected Services and the cause.
             runbook: docs/monitoring.md#weaveipamservicenotannounced
 
+        - alert: WeaveipamServicesUnwatched
+          expr: max by (job) (weaveipam_kubernetes_findings{kind="services-unwatched"}) > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: The daemons have no permission to watch Services, so they miss all changes.
+            description: Apply the manifests of weaveipam again, or upgrade its chart.
+            runbook: docs/monitoring.md#weaveipamservicesunwatched
+
         - alert: WeaveipamNetworkProblem
           # One alert for each kind, because a firewall or an MTU is usually wrong on all nodes.
           # The finding must persist on a node, because a rolling restart causes brief ones on each in turn.
@@ -237,9 +248,9 @@ spec:
 
         - alert: WeaveipamKubernetesProblem
           # Two daemons report for the whole cluster. An outage is left to WeaveipamServiceNotAnnounced if
-          # that alert sees it, which it does not while the daemons lack the permission to watch Services.
+          # that alert sees it, which it does not while Services are disabled.
           expr: >-
-            max by (job, kind) (weaveipam_kubernetes_findings) > 0
+            max by (job, kind) (weaveipam_kubernetes_findings{kind!="services-unwatched"}) > 0
             unless (
             max by (job, kind) (weaveipam_kubernetes_findings{kind="service-unannounced"})
             and on (job) ceil(quantile by (job) (0.5, weaveipam_unannounced_addresses)) > 0
@@ -271,6 +282,7 @@ spec:
         - alert: WeaveipamOutage
           # The daemons report these failures only after they have lasted, so there is no `for`.
           # A finding must persist on one node, because brief ones on each node in turn are no outage.
+          # While Services are disabled, only the finding shows the addresses that nobody announces.
           expr: >-
             count by (job, kind) (
             (
@@ -286,6 +298,10 @@ spec:
             min_over_time(weaveipam_unannounced_addresses[90s]) and weaveipam_unannounced_addresses offset 90s
             )) > 0,
             "kind", "service-unannounced", "", ""
+            )
+            or (
+            max by (job, kind) (weaveipam_kubernetes_findings{kind="service-unannounced"}) > 0
+            unless on (job) max_over_time(weaveipam_unannounced_addresses[3m]) > 0
             )
           labels:
             severity: critical

@@ -156,7 +156,9 @@ tests:
       - series: weaveipam_conflicts{job="w",instance="a"}
         values: 1x90
       - series: weaveipam_allocations_total{job="w",instance="a",result="exhausted"}
-        values: 0x80 5x9
+        values: 0x77 1x2 5x9
+      - series: weaveipam_refused_requests{job="w",instance="a",reason="exhausted"}
+        values: _x78 1 stale _ 5x9
       - series: weaveipam_allocations_total{job="w",instance="a",result="ok"}
         values: 0+10x90
       - series: weaveipam_pool_unreachable_addresses{job="w",instance="a",pool="p"}
@@ -195,7 +197,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: w, severity: critical}
             exp_annotations:
-              summary: 5 requests found no free address in the last 10 minutes.
+              summary: 5 requests found no free address, and clients are still waiting.
               description: Run `weaveipam pools` to see which pool is full.
               runbook: docs/monitoring.md#weaveipamallocationsrefused
       - alertname: WeaveipamAddressesUnreachable
@@ -315,6 +317,27 @@ tests:
               summary: weaveipam reports the problem key-missing in Kubernetes.
               description: Run `kubectl weaveipam check` to see the cause and the fix.
               runbook: docs/monitoring.md#weaveipamkubernetesproblem
+
+  - name: Services that were disabled page while they have addresses, but an outage that has ended does not
+    interval: 30s
+    input_series:
+      - series: weaveipam_kubernetes_findings{job="disabled",instance="a",kind="service-unannounced"}
+        values: 1x8
+      - series: weaveipam_unannounced_addresses{job="disabled",instance="a"}
+        values: 0x8
+      - series: weaveipam_kubernetes_findings{job="ended",instance="a",kind="service-unannounced"}
+        values: 0 0 1 1 1 0x3
+      - series: weaveipam_unannounced_addresses{job="ended",instance="a"}
+        values: 0 1 1 0x5
+    alert_rule_test:
+      - alertname: WeaveipamOutage
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: disabled, kind: service-unannounced}
+            exp_annotations:
+              summary: Pods or Services are without network (service-unannounced).
+              description: Run `weaveipam check --all` to see what is affected, and the fix.
+              runbook: docs/monitoring.md#weaveipamoutage
 
   - name: Refusals, unserved objects and a lost quorum alert only if they persist
     interval: 1m

@@ -63,6 +63,7 @@ _NAMES = {
         not-probed host-port-conflict kube-proxy-without-pod-cidr bridge-drops-services service-route-missing
     """,
     Kind("kubernetes", "critical", "WeaveipamOutage"): "service-unannounced pod-without-network",
+    Kind("kubernetes", "critical", "WeaveipamServicesUnwatched"): "services-unwatched",
     Kind("kubernetes", "critical", "WeaveipamDuplicatePodAddress"): "duplicate-ip",
     Kind("kubernetes", "critical", "WeaveipamClusterProblem"): "unallocated-ip",
     Kind("kubernetes", "critical", "WeaveipamObjectsUnserved"): "object-unserved",

@@ -265,15 +265,23 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
         await site.admin.patch(SERVICES, name, {"status": status}, "default", part="status")
 
     assert await site.scan_cluster() == []
-    (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True))
+    (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_disabled=True))
     assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
 
     await site.admin.patch(
         SERVICES, "web", json.loads(str(finding.advice).split("'")[1]), "default", part="status"
     )
-    assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_forbidden=True)) == []
+    assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_disabled=True)) == []
     web = await site.admin.get(SERVICES, "web", "default")
     assert web["status"]["loadBalancer"]["ingress"][0]["ip"] == "192.0.2.9"
+
+
+async def test_a_lost_permission_is_reported(site: Site) -> None:
+    """The finding says that addresses are still announced, and how to restore the binding."""
+    (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, AnnouncementState(is_denied=True))
+
+    assert finding.kind == "services-unwatched"
+    assert "weaveipam-announce" in str(finding.advice)
 
 
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:

@@ -5,27 +5,32 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
-import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.hosts.announcing_cluster import create_service, create_slice
 from simulations.testbeds.installation import ACCOUNT, apply, install
+from simulations.testbeds.waiting import async_wait_until
 from weaveipam.daemon.kubernetes.services.cache import (
     ServiceCache,
     read_service,
 )
 from weaveipam.daemon.kubernetes.services.endpoints import NAMES_MAX
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
+from weaveipam.daemon.kubernetes.services.permissions import BINDING
+from weaveipam.daemon.kubernetes.services.permissions import BINDINGS as CLUSTER_BINDINGS
 from weaveipam.daemon.kubernetes.services.snapshot import Snapshot, SnapshotWriter, read_snapshot
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import Client, Kind, Object
+from weaveipam.kube.client import CONFIG_MAPS, Client, Kind, Object
 from weaveipam.kube.discovery import SLICES
 from weaveipam.kube.objects import Condition, with_conditions
-from weaveipam.kube.service_status import RECORD, SERVICES, Announced, Announcers, text_of
+from weaveipam.kube.service_status import RECORD, SERVICES, SETTINGS, Announced, Announcers, text_of
 
 RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
 GOOD = Announced("192.0.2.5", "local", "192.0.2.0/24", 24)
@@ -35,6 +40,8 @@ DAMAGED = [
     Announced("192.0.2.3", []),  # type: ignore[arg-type] # it is damaged
 ]
 NAME = "announced"
+NAMESPACE = "kube-system"
+ROLE_BINDINGS = Kind("rolebindings", CLUSTER_BINDINGS.group)
 
 
 class Mirror:
@@ -60,10 +67,10 @@ Until = Callable[[Callable[[Mirror], object]], Awaitable[Mirror]]
 
 
 @contextlib.asynccontextmanager
-async def following(client: Client) -> AsyncIterator[Until]:
+async def following(client: Client, known: Sequence[str] = ()) -> AsyncIterator[Until]:
     """Follows the Services. Yields a function that waits for a condition."""
     changed = asyncio.Event()
-    services = Mirror(ServiceCache(client, changed.set, revoked_after_s=0.2))
+    services = Mirror(ServiceCache(client, changed.set, known))
 
     async def until(holds: Callable[[Mirror], object]) -> Mirror:
         while not holds(services):
@@ -200,27 +207,53 @@ async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
             assert [*"b" * count, "c"] == nodes_in(await until(Mirror.snapshot))
 
 
-@pytest.mark.nightly
-async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> None:
-    """Without RBAC permissions the cache has no Services, and the reason says which manifest to apply."""
-    async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin, a_service(admin):
-        table = yaml.safe_load(own_api_server.kubeconfig.read_text())
-        table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
-        (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
-        async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:
-            services = await until(lambda services: services.snapshot() == Snapshot(()))
-            assert "apply deploy/services" in services.cache.last_error
-
-            await apply(admin, RIGHTS)
-            await until(has(""))
-
-            await admin.delete(
-                Kind("clusterrolebindings", "rbac.authorization.k8s.io"), f"{ACCOUNT}-announce"
-            )
-            await until(lambda services: services.snapshot() == Snapshot(()))
-
-
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "lost",
+    [
+        [(CLUSTER_BINDINGS, BINDING, None)],
+        [(CLUSTER_BINDINGS, BINDING, None), (CLUSTER_BINDINGS, ACCOUNT, None)],
+        [(ROLE_BINDINGS, ACCOUNT, NAMESPACE), (CLUSTER_BINDINGS, BINDING, None)],
+    ],
+    ids=["one binding", "cluster bindings", "role binding too"],
+)
+async def test_only_disabling_the_feature_drops_the_services(
+    own_api_server: ApiServer, lost: list[tuple[Kind, str, str | None]]
+) -> None:
+    """Without its permissions, a daemon keeps its Services, also after a restart, until they are disabled."""
+
+    async def is_denied(cache: ServiceCache) -> bool:
+        return cache.denied_at < math.inf
+
+    access = from_kubeconfig([own_api_server.kubeconfig])
+    async with Client(access) as admin, a_service(admin):
+        token = await install(admin, {"a": "192.0.2.1"})
+        async with Client(
+            replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE)
+        ) as client:
+            async with following(client) as until:
+                services = await until(lambda services: services.snapshot() == Snapshot(()))
+                assert "apply deploy/services" in services.cache.last_error
+                await admin.create(CONFIG_MAPS, {"metadata": {"name": SETTINGS}}, NAMESPACE)
+                await apply(admin, RIGHTS)
+                await until(has(""))
+
+                for kind, name, namespace in lost:
+                    await admin.delete(kind, name, namespace)
+                await async_wait_until(partial(is_denied, services.cache))
+                assert has("")(services)
+
+            async with following(client, known=[f"default/{NAME}"]) as until:
+                services = await until(lambda services: services.cache.is_forbidden)
+                assert services.snapshot() is None
+                assert await is_denied(services.cache)
+
+                await admin.delete(CONFIG_MAPS, SETTINGS, NAMESPACE)
+                await apply(admin, RIGHTS.parents[1] / "kubernetes" / "rbac.yaml")
+                await until(lambda services: services.snapshot() == Snapshot(()))
+                assert (services.updates, await is_denied(services.cache)) == (1, False)
+
+
 @pytest.mark.slow
 async def test_an_interrupted_watch(own_api_server: ApiServer) -> None:
     """The cache knows that it is not watching, and notices the recovery although no Service changes."""

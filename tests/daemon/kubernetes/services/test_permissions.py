@@ -13,7 +13,7 @@ from simulations.testbeds.installation import apply, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.controller.manager import in_background
-from weaveipam.daemon.kubernetes.services.permissions import BINDING, BINDINGS, ServicePermissions
+from weaveipam.daemon.kubernetes.services.permissions import BINDING, BINDINGS, Permission, ServicePermissions
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind
 
@@ -24,19 +24,12 @@ RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
 
 @pytest.mark.parametrize("may_watch", [True, False], ids=["present roles", "earlier roles"])
 async def test_the_right_comes_and_goes(any_kubeconfig: Path, *, may_watch: bool) -> None:
-    """
-    The daemon notices when the permission is granted or revoked, without any failed request.
-
-    Only the role binding can confirm a result, which lengthens the next pause.
-    """
-    answers: asyncio.Queue[tuple[bool, bool]] = asyncio.Queue()
+    """The daemon notices when the permission is granted or revoked, without any failed request."""
+    answers: asyncio.Queue[Permission] = asyncio.Queue()
     failures: list[Exception] = []
 
-    async def answered(is_allowed: bool, is_confirmed: bool) -> None:
-        answers.put_nowait((is_allowed, is_confirmed))
-
-    async def expect(*, is_allowed: bool) -> None:
-        while await answers.get() != (is_allowed, may_watch):
+    async def expect(permission: Permission) -> None:
+        while await answers.get() is not permission:
             pass
 
     access = from_kubeconfig([any_kubeconfig])
@@ -44,14 +37,15 @@ async def test_the_right_comes_and_goes(any_kubeconfig: Path, *, may_watch: bool
         token = await install(admin, {"a": "192.0.2.1"})
         if not may_watch:
             await admin.patch(Kind("clusterroles", BINDINGS.group), "weaveipam", {"rules": []})
-        async with Client(replace(access, certificate=None, key=None, token=token)) as client:
+        own = replace(access, certificate=None, key=None, token=token, namespace="kube-system")
+        async with Client(own) as client:
             ask = partial(client.may, "watch", BINDINGS, BINDING)  # the server caches roles
             await async_wait_until(ask, accept=lambda is_allowed: is_allowed == may_watch)
-            async with in_background(ServicePermissions(client, answered, failures.append).run()):
-                await expect(is_allowed=False)
+            async with in_background(ServicePermissions(client, answers.put, failures.append).run()):
+                await expect(Permission.DISABLED)
                 await apply(admin, RIGHTS)
-                await expect(is_allowed=True)
+                await expect(Permission.GRANTED)
                 await admin.delete(BINDINGS, BINDING)
-                await expect(is_allowed=False)
+                await expect(Permission.DISABLED)
 
     assert not failures

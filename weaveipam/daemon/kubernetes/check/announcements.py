@@ -15,11 +15,14 @@ from weaveipam.client.responses import Announcement
 from weaveipam.core.protocol.findings import FINDINGS_MAX, SERVICE_UNANNOUNCED, Reference
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.check.cluster import make_problem
+from weaveipam.daemon.kubernetes.check.controller import APPLY
 from weaveipam.daemon.kubernetes.check.services import ENABLE, list_load_balancers
 from weaveipam.daemon.kubernetes.services.outages import ROUTES_PROCESS, AnnouncementState
+from weaveipam.daemon.kubernetes.services.permissions import BINDING
 from weaveipam.kube.client import Client, Object
 from weaveipam.kube.service_status import announced_by, is_announced
 
+SERVICES_UNWATCHED = "services-unwatched"
 _CLEAR = (
     "If you disabled Services on purpose, delete these Services, or clear the conditions of each: "
     """`kubectl -n NAMESPACE patch service NAME --subresource status --type merge """
@@ -29,9 +32,18 @@ _CLEAR = (
 
 async def announcement_findings(client: Client, announcing: AnnouncementState) -> list[ClusterProblem]:
     """Returns the findings about Services that no node announces. API client errors propagate."""
-    if announcing.is_forbidden:
-        return await _unwatched_findings(client)
-    return _outage_findings(announcing.outages)
+    if announcing.is_disabled:
+        return await _disabled_findings(client)
+    findings = _outage_findings(announcing.outages)
+    return [_denied_finding(), *findings] if announcing.is_denied else findings
+
+
+def _denied_finding() -> ClusterProblem:
+    cause = (
+        "The daemons have no permission to watch Services or EndpointSlices. Nodes keep announcing the "
+        "addresses that they know, but miss new Services and changes of endpoints."
+    )
+    return make_problem(SERVICES_UNWATCHED, cause, f"{APPLY}, to restore the ClusterRoleBinding {BINDING}.")
 
 
 def _outage_findings(outages: Sequence[Announcement]) -> list[ClusterProblem]:
@@ -61,9 +73,9 @@ def _causes(why: str, entries: Sequence[Announcement]) -> tuple[Reference, ...]:
     return tuple(Reference("address-not-announced", entry["address"]) for entry in entries)
 
 
-async def _unwatched_findings(client: Client) -> list[ClusterProblem]:
+async def _disabled_findings(client: Client) -> list[ClusterProblem]:
     """
-    Returns the finding for a daemon that lacks permission to watch Services, and so runs no election.
+    Returns the finding for Services that still have addresses, although the feature is disabled.
 
     The Services are listed from the API server instead. API client errors propagate.
     """

@@ -2,7 +2,8 @@
 Watches the Services whose addresses nodes announce, their endpoints, and the API server's addresses.
 
 Their changes are an input of the election. Without the RBAC permissions in `deploy/services`, nothing is
-watched (see `permissions`).
+watched (see `permissions`). If they are lost while the feature is enabled, the last known Services stay, as
+they do while the API server is unreachable.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from urllib.parse import urlsplit
 
 from weaveipam.daemon.kubernetes.services.endpoints import SERVICE_NAME, EndpointCache, reduce_slice
 from weaveipam.daemon.kubernetes.services.model import AnnouncedService
-from weaveipam.daemon.kubernetes.services.permissions import ServicePermissions
+from weaveipam.daemon.kubernetes.services.permissions import Permission, ServicePermissions
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import (
     ANY_VERSION,
@@ -47,12 +48,6 @@ from weaveipam.kube.service_status import (
 )
 from weaveipam.kube.watch import MAX_BACKOFF_S, Changes, follow
 
-REVOKED_AFTER_S = 30.0
-"""
-Seconds of denied requests after which the permissions count as revoked.
-
-The delay is needed because an API server that is starting may also deny requests.
-"""
 LENGTH_MIN = 8
 """The minimum prefix length of an address on an interface, as in PureLB."""
 
@@ -73,10 +68,6 @@ class ServiceChanges(NamedTuple):
     """All addresses of the API server."""
 
 
-class _RevokedError(Exception):
-    """The daemon lacks the RBAC permissions for a watch."""
-
-
 class _UnsupportedError(Exception):
     """The API server does not support this version of a kind, or this field selector."""
 
@@ -88,7 +79,6 @@ class ServiceCache:
     Args:
         client: The API client, with the RBAC permissions of the daemon's pod.
         changed: Called when the result of `take_changes`, or an attribute, may have changed.
-        revoked_after_s: Seconds of denied requests after which the permissions count as revoked.
         known: The names of the Services that the caller already has. The first changes include them.
     """
 
@@ -96,12 +86,10 @@ class ServiceCache:
         self,
         client: Client,
         changed: Callable[[], None],
-        revoked_after_s: float = REVOKED_AFTER_S,
         known: Iterable[str] = (),
     ) -> None:
         self._client = client
         self._changed = changed
-        self._revoked_after_s = revoked_after_s
         self._services: dict[str, AnnouncedService] | None = None
         """The announced Services without their endpoints, by name. None until they are listed."""
         self._servers: dict[str, Object] | None = None
@@ -112,8 +100,10 @@ class ServiceCache:
         self._allowed = asyncio.Event()
         """Set once the Services have been listed."""
         self._is_disabled = False
-        self._denied_at = math.inf
-        """When the API server started to report that the permissions are missing. Otherwise infinite."""
+        self._permissions = ServicePermissions(client, self._note_permission, self._note_failed_review)
+        self._watches: asyncio.Task[None] | None = None
+        self._denials: dict[object, float] = {}
+        """Since when the access review and each watch have been denied, although Services are enabled."""
         self.last_error = "the API server has not responded yet"
         """Why Services cannot be read, or "" if they can."""
         self.is_forbidden = False
@@ -125,6 +115,11 @@ class ServiceCache:
     def is_watching(self) -> bool:
         """Whether changes to the Services and their endpoints arrive."""
         return self._services is not None and self._endpoints.is_complete and not self.interruptions
+
+    @property
+    def denied_at(self) -> float:
+        """Since when the daemon has lacked permissions although Services are enabled, or infinity."""
+        return min(self._denials.values(), default=math.inf)
 
     def take_changes(self) -> ServiceChanges | None:
         """Returns the changes since the last call, or None until all initial lists have arrived."""
@@ -141,55 +136,50 @@ class ServiceCache:
 
     async def follow(self) -> None:
         """Runs the watches whenever the daemon has permission for them, until cancelled."""
-        watch_task: asyncio.Task[None] | None = None
+        self._watches = None
+        async with asyncio.TaskGroup() as self._group:
+            await self._permissions.run()
 
-        async def on_review(is_allowed: bool, is_confirmed: bool) -> None:
-            nonlocal watch_task
-            if is_allowed:
-                self._denied_at = math.inf
-                watch_task = watch_task or group.create_task(self._run_watches())
-                return
-            self._denied_at = min(self._denied_at, time.monotonic())
-            if is_confirmed or time.monotonic() >= self._denied_at + self._revoked_after_s:
-                if watch_task is not None:
-                    watch_task.cancel()
-                    await asyncio.wait([watch_task])
-                watch_task = None
-                self._disable()
-            if self._services is None:
-                self.last_error, self.is_forbidden = f"{_ADVICE}: this daemon may not watch them", True
-                self._changed()
+    async def _note_permission(self, permission: Permission) -> None:
+        """Starts or stops the watches after an access review."""
+        has_services = bool(self._services or self._pending) and not self._is_disabled
+        if permission is Permission.MISSING or (permission is Permission.UNKNOWN and has_services):
+            self._denials.setdefault(self._permissions, time.monotonic())
+        else:
+            self._denials.pop(self._permissions, None)
+        if permission is Permission.GRANTED:
+            self._watches = self._watches or self._group.create_task(self._run_watches())
+            return
+        if permission is Permission.DISABLED or (self._watches is None and not has_services):
+            if self._watches is not None:
+                self._watches.cancel()
+                await asyncio.wait([self._watches])
+            self._watches = None
+            self._disable()
+        if self._services is None:
+            self.last_error, self.is_forbidden = f"{_ADVICE}: this daemon may not watch them", True
+            self._changed()
 
-        def failed(error: ApiError | ConfigError) -> None:
-            self._denied_at = math.inf
-            if watch_task is None and not self._is_disabled:
-                self.last_error, self.is_forbidden = str(error), False
-                self._changed()
-
-        async with asyncio.TaskGroup() as group:
-            await ServicePermissions(self._client, on_review, failed).run()
+    def _note_failed_review(self, error: ApiError | ConfigError) -> None:
+        if self._watches is None and not self._is_disabled:
+            self.last_error, self.is_forbidden = str(error), False
+            self._changed()
 
     async def _run_watches(self) -> None:
-        """Runs all watches, and restarts them with an empty cache after the permissions were revoked."""
-        while True:
-            self._endpoints = EndpointCache(self._watch_slices, self._pending.update)
-            self._allowed.clear()
-            try:
-                async with asyncio.TaskGroup() as group:
-                    group.create_task(self._watch(_SERVICE_QUERIES, _reduce_service, self._note_services))
-                    await self._allowed.wait()
-                    # The controller needs these addresses before it serves the first Service.
-                    group.create_task(
-                        self._watch(
-                            _SLICE_QUERIES, _reduce_server_slice, self._note_servers, _API_SERVER, "default"
-                        )
-                    )
-                    group.create_task(self._endpoints.follow())
-            except* _RevokedError:
-                self._disable()
+        """Runs all watches, starting with an empty cache of endpoints."""
+        self._endpoints = EndpointCache(self._watch_slices, self._pending.update)
+        self._allowed.clear()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._watch(_SERVICE_QUERIES, _reduce_service, self._note_services))
+            await self._allowed.wait()
+            # The controller needs these addresses before it serves the first Service.
+            group.create_task(
+                self._watch(_SLICE_QUERIES, _reduce_server_slice, self._note_servers, _API_SERVER, "default")
+            )
+            group.create_task(self._endpoints.follow())
 
     def _disable(self) -> None:
-        """Drops all cached objects, because the daemon may no longer watch Services."""
+        """Drops all cached objects, because Services are disabled."""
         self._pending.update(self._services or ())
         self._services, self._servers, self._is_disabled = None, None, True
         self._changed()
@@ -208,27 +198,20 @@ class ServiceCache:
         version: str = ANY_VERSION,
     ) -> None:
         """Passes all changes to `note`, using the first kind and field selector that the server supports."""
-        # The times of the first and the latest denial in the current series of denied requests.
-        first_at = last_at = -math.inf
         is_listed = False
 
         def failed(error: ApiError | ConfigError) -> None:
-            nonlocal first_at, last_at
             if isinstance(error, InvalidError if fields else NotFoundError):
                 raise _UnsupportedError
-            is_denial, now = isinstance(error, ForbiddenError), time.monotonic()
+            is_denial = isinstance(error, ForbiddenError)
             if not is_listed:
                 advice = f"{_ADVICE}: " if is_denial else ""
                 self.last_error, self.is_forbidden = f"{advice}{error}", is_denial
             self.interruptions[failed] = str(error)
             self._changed()
-            if is_denial and not self._is_disabled:
-                # After a long enough gap, a denial starts a new series.
-                if now - last_at > MAX_BACKOFF_S:
-                    first_at = now
-                last_at = now
-                if now - first_at >= self._revoked_after_s:
-                    raise _RevokedError
+            if is_denial and failed not in self._denials:
+                self._denials[failed] = time.monotonic()
+                self._permissions.review_soon()
 
         recovered = partial(self._end_interruption, failed)
         start = partial(
@@ -254,6 +237,7 @@ class ServiceCache:
             await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
 
     def _end_interruption(self, watch: object) -> None:
+        self._denials.pop(watch, None)
         if self.interruptions.pop(watch, None):
             self._changed()
 

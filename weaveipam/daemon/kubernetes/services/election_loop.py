@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from weaveipam.client.documents import OUTAGE_S
 from weaveipam.client.responses import CalicoDetection
 from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.node_profile import HANDOVER_S, NodeProfile
@@ -119,7 +120,10 @@ class ElectionLoop:
 
     def announcing(self) -> AnnouncementState:
         """Returns the state of the announcements, for `weaveipam check`."""
-        return AnnouncementState(self._outages.lasting(time.monotonic()), self._services.is_forbidden)
+        now = time.monotonic()
+        is_denied = now >= self._services.denied_at + OUTAGE_S
+        is_disabled = self._services.is_forbidden and self._services.denied_at == math.inf
+        return AnnouncementState(self._outages.lasting(now), is_disabled, is_denied)
 
     def findings(self) -> list[Problem]:
         """Returns the faults of this node that keep it from serving Service addresses."""

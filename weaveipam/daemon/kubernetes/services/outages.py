@@ -17,8 +17,10 @@ class AnnouncementState(NamedTuple):
 
     outages: Sequence[Announcement] = ()
     """The addresses that have been unannounced for longer than a failover takes."""
-    is_forbidden: bool = False
-    """Whether the daemon lacks the permission to watch Services."""
+    is_disabled: bool = False
+    """Whether Services are disabled, so that the daemon may not watch them."""
+    is_denied: bool = False
+    """Whether Services are enabled, but the daemon has lacked the permission to watch them for a while."""
 
 
 class OutageTimer:

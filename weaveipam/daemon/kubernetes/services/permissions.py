@@ -5,6 +5,9 @@ The daemon uses an access review, which every account may request. It repeats th
 ClusterRoleBinding in `deploy/services` is created or deleted. An operator's custom role may not let the
 daemon watch that binding, or may grant the permission through another binding, so the daemon also repeats the
 review at a long interval.
+
+A denied review does not mean that Services are disabled, because the binding may have been deleted by
+accident. As for the controller, only the absence of the ConfigMap in `deploy/services` disables them.
 """
 
 from __future__ import annotations
@@ -13,12 +16,13 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable
+from enum import Enum, auto
 
 from weaveipam.errors import ConfigError
-from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind
+from weaveipam.kube.client import CONFIG_MAPS, ApiError, Client, ForbiddenError, Kind, NotFoundError
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.objects import only_identity
-from weaveipam.kube.service_status import SERVICES
+from weaveipam.kube.service_status import SERVICES, SETTINGS
 from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 
 BINDINGS = Kind("clusterrolebindings", "rbac.authorization.k8s.io")
@@ -35,21 +39,32 @@ The first pauses are short, because a new binding takes effect only after a brie
 """
 
 
+class Permission(Enum):
+    """The result of an access review."""
+
+    GRANTED = auto()
+    DISABLED = auto()
+    """The daemon may not watch Services, and the feature is disabled."""
+    MISSING = auto()
+    """The daemon may not watch Services, although the feature is enabled."""
+    UNKNOWN = auto()
+    """The daemon may neither watch Services, nor find out whether the feature is enabled."""
+
+
 class ServicePermissions:
     """
     Checks the permission to watch Services repeatedly while `run` runs.
 
     Args:
         client: The API client, with the RBAC permissions of the daemon's pod.
-        answered: Called with the result of each review, and with whether the presence of the binding confirms
-            it. An API server that is starting can briefly deny any permission.
+        answered: Called with the result of each review.
         failed: Called with the error of each review that fails.
     """
 
     def __init__(
         self,
         client: Client,
-        answered: Callable[[bool, bool], Awaitable[None]],
+        answered: Callable[[Permission], Awaitable[None]],
         failed: Callable[[ApiError | ConfigError], None],
     ) -> None:
         self._client = client
@@ -61,37 +76,61 @@ class ServicePermissions:
         self._changed = asyncio.Event()
         self._watch: asyncio.Task[None] | None = None
 
+    def review_soon(self) -> None:
+        """Repeats the access review without waiting for its interval. Call it when a watch is denied."""
+        self._changed.set()
+
     async def run(self) -> None:
         """Repeats the access review until cancelled."""
         # The pause grows after each review, and is reset when the binding or the result changes.
-        pause_s, was_allowed = INITIAL_BACKOFF_S, None
+        pause_s, before = INITIAL_BACKOFF_S, None
         with self._binding.subscribed(lambda _: self._changed.set()):
             async with asyncio.TaskGroup() as group:
                 while True:
                     try:
                         await self._watch_binding(group)
                         self._changed.clear()
-                        is_allowed = await self._client.may("watch", SERVICES)
+                        permission = await self._review()
                     except ForbiddenError:  # even the review is denied, so just try the watch
-                        await self._answered(True, False)
+                        self._changed.clear()
+                        await self._answered(Permission.GRANTED)
                         pause_s = min(pause_s, UNWATCHED_S)
                     except (ApiError, ConfigError) as error:
+                        self._changed.clear()
                         self._failed(error)
                         pause_s = min(pause_s, MAX_BACKOFF_S)
                     else:
-                        is_watched = self._binding.synced.is_set()
-                        is_confirmed = is_watched and is_allowed == bool(self._binding.objects)
-                        await self._answered(is_allowed, is_confirmed)
-                        if is_allowed != was_allowed:
-                            pause_s = INITIAL_BACKOFF_S
-                        was_allowed = is_allowed
-                        longest_s = WATCHED_S if is_watched else UNWATCHED_S
-                        pause_s = longest_s if is_confirmed else min(pause_s, longest_s)
+                        await self._answered(permission)
+                        pause_s = self._pause_s(permission, pause_s if permission is before else 0.0)
+                        before = permission
                     pause_s = (
                         INITIAL_BACKOFF_S
                         if await self._wait_for_change(pause_s)
                         else BACKOFF_FACTOR * pause_s
                     )
+
+    async def _review(self) -> Permission:
+        """Asks for the permission, and if it is denied, whether Services are enabled."""
+        if await self._client.may("watch", SERVICES):
+            return Permission.GRANTED
+        try:
+            await self._client.get(CONFIG_MAPS, SETTINGS, self._client.access.namespace)
+        except NotFoundError:
+            return Permission.DISABLED
+        except ForbiddenError:
+            return Permission.UNKNOWN
+        return Permission.MISSING
+
+    def _pause_s(self, permission: Permission, backoff_s: float) -> float:
+        """Returns the seconds until the next review, unless the binding changes first."""
+        backoff_s = max(backoff_s, INITIAL_BACKOFF_S)
+        if permission is Permission.MISSING:  # the ConfigMap is not watched, and may be deleted next
+            return min(backoff_s, MAX_BACKOFF_S)
+        if permission is Permission.UNKNOWN or not self._binding.synced.is_set():
+            return min(backoff_s, UNWATCHED_S)
+        # An API server that is starting can briefly deny any permission, but then the binding exists.
+        is_confirmed = (permission is Permission.GRANTED) == bool(self._binding.objects)
+        return WATCHED_S if is_confirmed else min(backoff_s, WATCHED_S)
 
     async def _watch_binding(self, group: asyncio.TaskGroup) -> None:
         """Starts to watch the binding once that is permitted, and waits briefly for the initial list."""

@@ -1,9 +1,9 @@
 """
 Checks that every daemon of a quiet cluster could fill its node during a network partition.
 
-In each ordinary pool from which a daemon serves pods, it must have 256 free addresses or own half of an even
-share, unless no member with more than an even share can spare any. A member can spare addresses if half of
-its own are free. Pools with fewer than 64 addresses per member are exempt.
+In each ordinary pool from which a daemon serves pods, it must own 256 addresses and have 128 free, or own
+half of an even share, unless no member with more than an even share can spare any. A member can spare
+addresses if half of its own are free. Pools with fewer than 64 addresses per member are exempt.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Order, Pool, RingId
 from weaveipam.core.state.home_ranges import only_host, selects_node
 from weaveipam.core.state.pools import Pools, PoolSpace
 
-FREE_MIN = 256
+FREE_MIN, OWNED_MIN = 128, 256
 EVEN_SHARE_MIN = 64
 
 
@@ -79,7 +79,7 @@ class Headroom:
         for name in sorted(selected - self._departed - self._with_ranges):
             view = views[name]
             free, own = view.free[pool.name], owned[view.identity]
-            if _serves_pods(view, pool) and free < FREE_MIN and own < least_share / 2:
+            if _serves_pods(view, pool) and (free < FREE_MIN or own < OWNED_MIN) and own < least_share / 2:
                 yield (
                     f"{name} has {free} free addresses in pool {pool.name}, and owns {own} where an even "
                     f"share is {least_share:.0f}, although {donors[0]} can spare some"

@@ -1,9 +1,10 @@
 """
 Decides whether a daemon has *headroom*: enough addresses to fill its node during a network partition.
 
-A daemon has headroom in a pool if it has `HEADROOM` free addresses there, or owns half of an *even share*,
-which is the pool's size divided by its members. Otherwise it asks the members that own more than an even
-share. Ownership decides, because it changes only by transfers, whereas free addresses change with every pod.
+A daemon has headroom in a pool if it has `FREE_MIN` free addresses and owns `OWNED_MIN` there, or owns half
+of an *even share*, which is the pool's size divided by its members. Otherwise it asks the members that own
+more than an even share. Ownership decides, because it changes only by transfers, whereas free addresses
+change with every pod.
 
 Daemons do not know each other's labels, and so cannot count the members that a `node_selector` selects. In
 such a pool, a daemon asks all owners. Those that are not selected grant all that they have, so those that
@@ -23,8 +24,10 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.pools import PoolSlice
 
-HEADROOM = 256
-"""The free addresses that a daemon gathers, which suffice for a kubelet with a limit of 250 pods."""
+FREE_MIN = 128
+"""The free addresses that a daemon gathers, which suffice for the kubelet's default limit of 110 pods."""
+OWNED_MIN = 256
+"""The addresses that a daemon gathers in all, which suffice for a kubelet with a limit of 250 pods."""
 EVEN_SHARE_MIN = 64
 """The smallest even share at which daemons gather headroom. In a tighter pool, addresses follow demand."""
 REFUSALS_KEPT_S = 3600.0
@@ -69,11 +72,11 @@ class Headroom:
         """Returns whether this daemon lacks headroom, or would lack it `without` so many free addresses."""
         local = self._local
         pool_space = local.pools.spaces[pool_slice]
-        free = pool_space.space.free_count - without
-        if free >= min(HEADROOM, local.settings.watermark_max):
+        free, owned = pool_space.space.free_count - without, pool_space.owned - without
+        if free >= local.settings.watermark_max or (free >= FREE_MIN and owned >= OWNED_MIN):
             return False
         share = self._even_share(pool_slice)
-        if share < EVEN_SHARE_MIN or 2 * (pool_space.owned - without) >= share:
+        if share < EVEN_SHARE_MIN or 2 * owned >= share:
             return False
         return (
             self.applies_to(pool_slice)

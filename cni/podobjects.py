@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from cni.traces import attachment_of
 from ring.address import Family, parse_address
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.requests import Ask
+from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Lookup, LookupResult
 from weaveipam.core.protocol.requests.conflicts import UnallocatedPod
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
@@ -29,9 +29,6 @@ from weaveipam.kube.client import ApiError
 
 Address = tuple[Family, int]
 
-TERMINAL_PHASES = ("Succeeded", "Failed")
-"""The phases of terminated pods. Their addresses have been released, but still appear in their status."""
-
 
 class PodObjects:
     """Checks this node's allocations against its Pod objects."""
@@ -42,8 +39,12 @@ class PodObjects:
         self._report = report
         self._suspected: frozenset[UnallocatedPod] = frozenset()
         """The unallocated pods that the last check found in the cache, without confirmation."""
-        self._confirmed: frozenset[UnallocatedPod] = frozenset()
-        """The unallocated pods that two consecutive checks found, and that a fresh list confirmed."""
+        self._confirmed: dict[UnallocatedPod, str] = {}
+        """
+        The unallocated pods that two consecutive checks found, and that a fresh list confirmed.
+
+        Each has the last known holder of its address, which may be on another node.
+        """
 
     def find_orphans(self, allocations: Iterable[Allocation]) -> list[Allocation]:
         """Returns the allocations whose pods are not in the cache."""
@@ -63,18 +64,22 @@ class PodObjects:
         allocated = _by_address(allocations)
         suspects = await self._find_unallocated(self._pod_cache.pods(), allocated)
         repeated, self._suspected = suspects & self._suspected, suspects
-        if repeated - self._confirmed:
-            repeated &= self._confirmed | await self._find_unallocated(await self._list_pods(), allocated)
+        if repeated - self._confirmed.keys():
+            repeated &= self._confirmed.keys() | await self._find_unallocated(
+                await self._list_pods(), allocated
+            )
         found = await asyncio.gather(*map(self._find_remote_holder, sorted(repeated)))
         for suspect, (pod, address, holder) in zip(sorted(repeated), found, strict=True):
             if suspect in self._confirmed:
                 continue
             detail = (
-                f"this address is allocated to {holder or 'nobody'}, so another pod can have it too. Delete "
-                "the pod: it gets another address when it is created again"
+                f"this address is allocated to {holder or 'nobody'}, so another pod can have it too. Run "
+                "weaveipam check to see the cause and the fix"
             )
             self._report(Report.warning("pod-unallocated", pod=pod, address=address, detail=detail))
-        self._confirmed = repeated
+        self._confirmed = {
+            suspect: each.holder for suspect, each in zip(sorted(repeated), found, strict=True)
+        }
         return tuple(found)
 
     async def _find_remote_holder(self, suspect: UnallocatedPod) -> UnallocatedPod:
@@ -85,17 +90,18 @@ class PodObjects:
         replies = await self._ask(AskMembers(query))
         for reply in replies.responses if isinstance(replies, MemberResponses) else ():
             for allocation in reply.response.allocations if isinstance(reply.response, Allocations) else ():
-                labels = {} if allocation.is_idle or allocation.shared else dict(allocation.labels)
-                if "pod" in labels and f"{labels.get('namespace')}/{labels['pod']}" != suspect.pod:
-                    return suspect._replace(holder=f"{allocation.key} on {reply.peer.name}")
-        return suspect
+                if not allocation.is_idle and _pod_of(allocation) not in {"", suspect.pod}:
+                    return suspect._replace(holder=f"{_pod_of(allocation)} on {reply.peer.name}")
+        if _is_complete(replies):
+            return suspect
+        return suspect._replace(holder=self._confirmed.get(suspect, ""))  # the holder's node may be silent
 
     async def _find_unallocated(
         self, pods: Iterable[Pod], allocated: Mapping[Address, Sequence[Allocation]]
     ) -> frozenset[UnallocatedPod]:
         suspects = set()
         for pod in pods:
-            if pod.host_network or pod.phase in TERMINAL_PHASES or pod.deleted_at:
+            if pod.host_network or not pod.has_current_addresses:
                 continue
             for text in pod.addresses:
                 address = parse_address(text)
@@ -104,16 +110,24 @@ class PodObjects:
                     continue
                 # In another network, the same address may belong to an unrelated VLAN.
                 allocation = next((holder for holder in holders if holder.network == DEFAULT_NETWORK), None)
-                if allocation is None and isinstance(await self._ask(Lookup(address=address)), LookupResult):
-                    suspects.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text))
+                suspect = UnallocatedPod(f"{pod.namespace}/{pod.name}", text)
+                if allocation is None and await self._is_in_pool(suspect):
+                    suspects.add(suspect)
                 elif allocation is not None and _belongs_to(allocation, pod) is False:
-                    suspects.add(UnallocatedPod(f"{pod.namespace}/{pod.name}", text, allocation.key))
+                    suspects.add(suspect._replace(holder=_pod_of(allocation) or allocation.key))
         if any(not suspect.holder for suspect in suspects):
             parts = await self._pool_ranges()
             suspects = {
                 suspect for suspect in suspects if suspect.holder or not _is_reserved(suspect.address, parts)
             }
         return frozenset(suspects)
+
+    async def _is_in_pool(self, suspect: UnallocatedPod) -> bool:
+        """Returns whether a suspect's address is in a pool. If the node is busy, the last result stays."""
+        response = await self._ask(Lookup(address=parse_address(suspect.address)))
+        if isinstance(response, Refusal) and response.reason is not Reason.NOT_FOUND:
+            return suspect in self._suspected
+        return isinstance(response, LookupResult)
 
     async def _pool_ranges(self) -> list[PoolRange]:
         """Returns the ranges of all pools in the default network."""
@@ -151,6 +165,19 @@ def _find_orphans(allocations: Iterable[Allocation], pods: Sequence[Pod]) -> lis
         if is_orphan:
             orphans.append(allocation)
     return orphans
+
+
+def _pod_of(allocation: Allocation) -> str:
+    """Returns the pod that has an allocation as `NAMESPACE/NAME`, or "" if there is no single one."""
+    labels = {} if allocation.shared else dict(allocation.labels)
+    return f"{labels.get('namespace', '')}/{labels['pod']}" if "pod" in labels else ""
+
+
+def _is_complete(replies: Response) -> bool:
+    """Returns whether all members have responded to a query for allocations."""
+    if not isinstance(replies, MemberResponses) or replies.silent:
+        return False
+    return all(isinstance(reply.response, Allocations) for reply in replies.responses)
 
 
 def _is_reserved(text: str, parts: Iterable[PoolRange]) -> bool:

@@ -83,7 +83,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} pods on {{ $labels.instance }} use another pod's IP address."
-          description: Run `kubectl weaveipam check --all` to see which pods to delete.
+          description: Run `kubectl weaveipam check --all` to see the cause and the pods.
           runbook: docs/monitoring.md#weaveipamduplicatepodaddress
 
       - alert: WeaveipamClusterProblem

@@ -474,7 +474,7 @@ tests:
           - exp_labels: {severity: critical, job: w, instance: a}
             exp_annotations:
               summary: 2 pods on a use another pod's IP address.
-              description: Run `kubectl weaveipam check --all` to see which pods to delete.
+              description: Run `kubectl weaveipam check --all` to see the cause and the pods.
               runbook: docs/monitoring.md#weaveipamduplicatepodaddress
       - alertname: WeaveipamClusterProblem
         eval_time: 15m

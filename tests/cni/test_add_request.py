@@ -46,7 +46,17 @@ FAMILY = {"cni.projectcalico.org/ipFamilies": '["IPv6"]'}
 
 def resolved(stdin: bytes, annotations: Mapping[str, str]) -> list[str]:
     """The pools for each address, or the address that is requested; or why none is possible."""
-    pod = Pod("shop", "web", "1", {}, annotations, (), host_network=False, phase="Pending", deleted_at="")
+    pod = Pod(
+        "shop",
+        "web",
+        "1",
+        {},
+        annotations,
+        (),
+        host_network=False,
+        has_current_addresses=False,
+        deleted_at="",
+    )
     choice = read_annotations(PodLookup(pod, None), "eth0")
     request = apply_annotations(read_request(stdin, ()), choice)
     asked = Allocate(

@@ -22,7 +22,7 @@ from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.daemon.kubernetes.pod_cache import Namespace, Pod, PodLookup
 
-POD = Pod("shop", "web-1", "1", {}, {}, (), host_network=False, phase="Pending", deleted_at="")
+POD = Pod("shop", "web-1", "1", {}, {}, (), host_network=False, has_current_addresses=False, deleted_at="")
 
 
 def found(pod: Mapping[str, str] = {}, namespace: Mapping[str, str] = {}) -> PodLookup:

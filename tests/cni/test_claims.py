@@ -27,7 +27,9 @@ def pod(**annotations: Any) -> Pod:
         keys[name]: value if isinstance(value, str) else json.dumps(value)
         for name, value in annotations.items()
     }
-    return Pod("shop", "web", "1", {}, texts, (), host_network=False, phase="Pending", deleted_at="")
+    return Pod(
+        "shop", "web", "1", {}, texts, (), host_network=False, has_current_addresses=False, deleted_at=""
+    )
 
 
 @pytest.mark.parametrize(

@@ -439,7 +439,7 @@ async def test_a_described_pod(allocator: Any, make_call: MakeCall) -> None:
 
     async def find(namespace: str, name: str, uid: str) -> PodLookup:
         annotations = {"weaveipam.io/sticky": "true"}
-        pod = Pod(namespace, name, uid, {"b": "2", "a": "1"}, annotations, (), False, "Pending", "")
+        pod = Pod(namespace, name, uid, {"b": "2", "a": "1"}, annotations, (), False, False, "")
         return PodLookup(pod, None)
 
     plugin = Plugin(allocator.ask, find)
@@ -459,7 +459,7 @@ async def test_addresses_are_tied_to_a_stateful_set(
     """With `sticky: StatefulSet`, only StatefulSet pods keep addresses, named as with "true"."""
 
     async def find(namespace: str, name: str, uid: str) -> PodLookup:
-        pod = Pod(namespace, name, uid, {}, {}, (), False, "Pending", "", is_stateful=is_stateful)
+        pod = Pod(namespace, name, uid, {}, {}, (), False, False, "", is_stateful=is_stateful)
         return PodLookup(pod, Namespace(namespace, {}, {"weaveipam.io/sticky": "StatefulSet"}))
 
     await served(

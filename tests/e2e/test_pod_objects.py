@@ -85,7 +85,12 @@ def test_a_duplicate_ip_pages_but_a_live_migration_does_not(
 
         target.report("twice", source.run("first"))
         assert alerts_after("twice")["WeaveipamDuplicatePodAddress"] == "critical"
-        assert "also of cni/net/first/eth0 on node-1" in target.problems()["pod-unallocated"]
+        assert "also of default/first on node-1" in target.problems()["pod-unallocated"]
+
+        source.daemon.kill()
+        target.report("later", "10.32.99.2")
+        target.wait(lambda: "default/later" in target.problems().get("pod-unallocated", ""))
+        assert "also of default/first" in target.problems()["pod-unallocated"], "the holder's node is silent"
 
 
 class Host(Kubelet):
@@ -120,9 +125,13 @@ class Host(Kubelet):
         self.create(name, spec)
         self.set_status(name, address, phase)
 
-    def set_status(self, name: str, address: str, phase: str = "Running") -> None:
+    def set_status(
+        self, name: str, address: str, phase: str = "Running", *, has_sandbox: bool = True
+    ) -> None:
         """Put an address into the status of a pod."""
-        status = {"status": {"phase": phase, "podIP": address, "podIPs": [{"ip": address}]}}
+        conditions = [{"type": "PodReadyToStartContainers", "status": str(has_sandbox)}]
+        addresses = {"podIP": address, "podIPs": [{"ip": address}]}
+        status = {"status": {"phase": phase, "conditions": conditions, **addresses}}
         self.cluster.administer(lambda client: client.patch(PODS, name, status, "default", part="status"))
 
     def delete(self, name: str) -> None:
@@ -182,6 +191,8 @@ def compare(host: Host) -> None:
 
     host.daemon.run("pool", "change", "pods", "--reserve", "10.32.98.0/24")  # as an import does
     host.report("not-imported", "10.32.98.1")
+    host.create("new-sandbox", {})
+    host.set_status("new-sandbox", used["stays"], has_sandbox=False)
     host.report("unknown", "10.32.99.1")
     host.report("twice", used["stays"])
     host.report("outside", "10.99.0.1")
@@ -189,7 +200,7 @@ def compare(host: Host) -> None:
     host.report("of-the-node", "10.32.99.3", hostNetwork=True)
     host.wait(lambda: "default/twice" in host.problems().get("pod-unallocated", ""))  # it came last
     (detail,) = host.problems("--all").values()
-    pods = f"default/twice ({used['stays']}, also of cni/net/stays/eth0), default/unknown (10.32.99.1). "
+    pods = f"default/twice ({used['stays']}, also of default/stays), default/unknown (10.32.99.1). "
     assert f"not allocated to them: {pods}" in detail
     host.delete("unknown")
     host.delete("twice")

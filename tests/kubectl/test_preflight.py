@@ -280,6 +280,20 @@ def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
     assert ("pod-network" in features) == ("pool" in config_in(user.render(command)))
 
 
+@pytest.mark.slow
+def test_nodes_that_report_one_address(user: Operator) -> None:
+    """As with Vagrant, the kubelets need `--node-ip`. The address of a dead node may be reused."""
+    dead = node(name="dead")
+    dead["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    user.create(node(), dead)
+    assert "--node-ip" not in user.preflight("pod-network --pod-cidr 10.244.0.0/16")[1]
+
+    user.create(node(name="b"))
+    report = " ".join(user.preflight("pod-network --pod-cidr 10.244.0.0/16", 4)[1].split())
+    assert "2 nodes, such as a and b, all have the address 192.0.2.1" in report
+    assert "--node-ip" in report
+
+
 @needs_helm
 @pytest.mark.slow
 def test_a_range_for_services(user: Operator) -> None:

@@ -364,6 +364,14 @@ def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
     return known.get(distribution, f"{kubeadm}. {rancher}")
 
 
+def explain_shared_address(address: str, nodes: str) -> str:
+    """Returns the cause and the fix for nodes whose kubelets report the same address."""
+    return (
+        f"{nodes} all have the address {address}, so their daemons cannot reach each other. Start each "
+        "kubelet with --node-ip and an address at which the other nodes reach it"
+    )
+
+
 # weaveipam.kubectl.preflight.presets
 
 DEFAULT_CIDR = "10.32.0.0/13"
@@ -693,6 +701,18 @@ class Cluster:
         }
 
     @cached_property
+    def shared_node_addresses(self) -> dict[str, list[str]]:
+        """The internal IPs that several running Nodes report, each with the names of those Nodes."""
+        names: dict[str, list[str]] = {}
+        for node in self.nodes:
+            status = node["status"]
+            conditions = {it["type"]: it["status"] for it in status.get("conditions", ())}
+            internal = [it["address"] for it in status.get("addresses", ()) if it["type"] == "InternalIP"]
+            if internal and conditions.get("Ready") != "Unknown":  # a dead node's address can be reused
+                names.setdefault(internal[0], []).append(node["metadata"]["name"])
+        return {address: nodes for address, nodes in names.items() if len(nodes) > 1}
+
+    @cached_property
     def node_subnets(self) -> list[Cidr]:
         """The subnets that Calico has detected. Other node addresses are assumed to be in a /24 or /64."""
         notes = (node["metadata"].get("annotations", {}) for node in self.nodes)
@@ -838,6 +858,12 @@ def _enable_features(cluster: Cluster, plan: Plan) -> None:
 def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
     if cluster.nodes and not cluster.pod_network and "pod-network" not in plan.features:
         plan.changes.append("The cluster has no pod network. Install one, or add the feature pod-network.")
+
+
+def _require_distinct_addresses(cluster: Cluster, plan: Plan) -> None:
+    for address, names in cluster.shared_node_addresses.items():
+        nodes = f"{len(names)} nodes, such as {names[0]} and {names[1]},"
+        plan.changes.append(f"{explain_shared_address(address, nodes)}.")
 
 
 def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
@@ -1006,6 +1032,7 @@ def _fit_multus(cluster: Cluster, plan: Plan) -> None:
 
 RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_require_pod_network, {"services", "secondary-networks"}),
+    (_require_distinct_addresses, set(FEATURES)),
     (_choose_pod_cidrs, {"pod-network"}),
     (_avoid_overlaps, {"pod-network"}),
     (_prepare_distribution, {"pod-network"}),

@@ -41,3 +41,11 @@ def how_to_configure_proxy(flag: str, distribution: str = "") -> str:
     talos = "With Talos, change the machine configuration, and run talosctl upgrade-k8s"
     known = {"kubeadm": kubeadm, "k3s": rancher, "rke2": rancher, "talos": talos}
     return known.get(distribution, f"{kubeadm}. {rancher}")
+
+
+def explain_shared_address(address: str, nodes: str) -> str:
+    """Returns the cause and the fix for nodes whose kubelets report the same address."""
+    return (
+        f"{nodes} all have the address {address}, so their daemons cannot reach each other. Start each "
+        "kubelet with --node-ip and an address at which the other nodes reach it"
+    )

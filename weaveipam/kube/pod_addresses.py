@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from ring.address import Family, parse_address
 from weaveipam.kube.client import Object
+from weaveipam.kube.objects import condition_of
 
 NETWORKS = "k8s.v1.cni.cncf.io/networks"
 """The annotation that requests secondary interfaces for a pod from Multus."""
@@ -27,6 +28,20 @@ class PodAddress(NamedTuple):
     address: int
     nad: str = ""
     """The network that Multus reports, usually a NAD's `NAMESPACE/NAME`. Empty for `status.podIPs`."""
+
+
+def has_current_addresses(pod: Object) -> bool:
+    """
+    Returns whether a pod certainly has the addresses in its status.
+
+    The status is out of date while the pod starts or terminates, and while its sandbox is being replaced.
+    """
+    status = pod.get("status") or {}
+    containers = status.get("containerStatuses") or ()
+    has_exited = containers and all("terminated" in (each.get("state") or {}) for each in containers)
+    has_no_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status") == "False"
+    is_ending = "deletionTimestamp" in pod["metadata"] or has_exited
+    return status.get("phase") == "Running" and not (is_ending or has_no_sandbox)
 
 
 def addresses_of(pod: Object) -> list[PodAddress]:

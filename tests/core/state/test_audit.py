@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from ring.address import Family, Range
 from ring.ring import EMPTY, Peer
+from weaveipam.core.protocol.findings import Problem
 from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches, UnallocatedPod
+from weaveipam.core.protocol.requests.network import NodeNetwork, ReportNetwork
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit, pod_problems, unreachable_owners
@@ -75,6 +77,16 @@ def test_pods_without_an_allocation_are_reported() -> None:
 
     assert ("pod-unallocated", "duplicate-ip") == (problem.kind, symptom.kind)
     assert "to them: shop/web (0.0.0.9), shop/db (0.0.0.1, also of k). Other" in problem.detail
+
+
+def test_the_cause_of_unallocated_pods_comes_before_their_deletion() -> None:
+    """While another plugin's file sorts first, deleting the pods would only make new duplicates."""
+    local = made()
+    local.vanished = ReportPodMismatches((), (UnallocatedPod("shop/db", "0.0.0.1", "shop/web"),))
+    local.inspections.store_report(ReportNetwork(NodeNetwork(findings=(Problem("cni-not-first", "mv x"),))))
+
+    for problem in pod_problems(local):
+        assert problem.detail.index("mv x") < problem.detail.lower().index("delete")
 
 
 def test_accounts_that_do_not_add_up_are_found() -> None:

@@ -133,3 +133,16 @@ def test_a_member_of_another_cluster_is_told_what_to_do(entry: Entry | None, exp
 
     assert expected in said
     assert bool(expected) == bool(said)
+
+
+def test_nodes_with_one_address_are_told_about_node_ip() -> None:
+    """The reason names the shared address, and never suggests letting a new cluster form."""
+    formation = FormationPlanner(Random(1))
+    formation.entry_read(Entry("1", "", CLUSTER))
+    formation.agents_listed((Agent("node-0", ME.endpoint), *AGENTS))
+    formation.waiting_since = ME.now - JOIN_ADVICE_AFTER_S
+    reason = why_waiting(formation, ME, "kube-system")
+
+    assert "the nodes node-0, node-1 all have the address 192.0.2.1" in reason
+    assert "--node-ip" in reason
+    assert "new cluster" not in reason

@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from weaveipam.core.protocol.field_flags import Sentence
 
+CNI_NOT_FIRST = "cni-not-first"
 NO_ANSWER, NOT_READY, POOL_FULL = "no-answer", "not-ready", "pool-full"
 OWNER_AWAY, LEFT_OVER = "owner-away", "identity-left-over"
 SILENT_KINDS = (OWNER_AWAY, LEFT_OVER)

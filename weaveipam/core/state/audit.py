@@ -14,7 +14,7 @@ from itertools import chain
 from ring.address import Range, format_range, meeting, subtract, union
 from ring.invariants import violations
 from ring.ring import Peer
-from weaveipam.core.protocol.findings import Problem, Reference
+from weaveipam.core.protocol.findings import CNI_NOT_FIRST, Problem, Reference
 from weaveipam.core.protocol.holds import held_in
 from weaveipam.core.protocol.name_pools import size_without_names
 from weaveipam.core.protocol.requests.pools import PoolPage
@@ -74,12 +74,23 @@ def pod_problems(local: LocalState) -> list[Problem]:
         ]
         detail = (
             f"these pods use addresses that are not allocated to them: {listed(pods)}. Other pods can get "
-            "the same addresses. Delete these pods: they get other addresses when they are created again"
+            f"the same addresses, which makes duplicate IPs. {_advise_on_unallocated(local)}"
         )
         problems.append(Problem("pod-unallocated", detail))
         duplicate = Problem("duplicate-ip", detail, causes=(Reference("pod-unallocated"),))
         problems += (duplicate for pod in local.vanished.unallocated if pod.holder)
     return problems
+
+
+def _advise_on_unallocated(local: LocalState) -> str:
+    """Returns the advice for pods without an allocation, which begins with the cause if that persists."""
+    cause = next((it for it in local.inspections.network.findings if it.kind == CNI_NOT_FIRST), None)
+    if cause is None:
+        return "Delete these pods: they get other addresses when they are created again"
+    return (
+        f"Fix the cause first, because new pods on this node get such addresses too: {cause.detail}. "
+        "Only then delete these pods"
+    )
 
 
 def _unconfirmed_problems(local: LocalState) -> list[Problem]:

@@ -33,6 +33,7 @@ from weaveipam.kube.client import (
 )
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import condition_of
+from weaveipam.kube.pod_addresses import has_current_addresses
 from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 from weaveipam.system.clock import Backoff
 
@@ -90,8 +91,8 @@ class Pod:
     """The addresses in the pod's status, one per family. Empty until the kubelet has reported them."""
     host_network: bool
     """Whether the pod uses the node's network, and so needs no address."""
-    phase: str
-    """`Pending`, `Running`, `Succeeded`, `Failed` or `Unknown`."""
+    has_current_addresses: bool
+    """Whether the pod runs and certainly has `addresses`, which can otherwise be out of date."""
     deleted_at: str
     """When the pod's deletion was requested, in RFC 3339 format. Empty if it is not being deleted."""
     has_stable_name: bool = True
@@ -383,7 +384,8 @@ def _reduce_object(item: Object) -> Object:
             "annotations": {key: text for key, text in annotations.items() if key != LAST_APPLIED},
         },
         "spec": {"hostNetwork": spec.get("hostNetwork", False)},
-        "status": {"phase": status.get("phase", ""), "podIPs": status.get("podIPs") or []},
+        "status": {"podIPs": status.get("podIPs") or []},
+        "has_current_addresses": has_current_addresses(item),
         "is_ready": condition_of(item, "Ready").get("status") == "True"
         and "deletionTimestamp" not in metadata,
         "calico": calico.environment_of(item),
@@ -402,7 +404,7 @@ def _parse_pod(item: Object) -> Pod:
         metadata["annotations"],
         tuple(address["ip"] for address in status["podIPs"] if address.get("ip")),
         bool(item["spec"]["hostNetwork"]),
-        status["phase"],
+        item["has_current_addresses"],
         metadata.get("deletionTimestamp") or "",
         _has_stable_name(metadata),
         any((owner.get("apiVersion"), owner["kind"]) == ("apps/v1", "StatefulSet") for owner in owners),

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from weaveipam.config.cluster_facts import explain_shared_address
 from weaveipam.core.protocol.requests.status import FormationStatus
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.kubernetes.formation import FOUNDER_READ_S, FormationPlanner, is_agent
@@ -38,6 +39,10 @@ def why_waiting(formation: FormationPlanner, node: FormationStatus, namespace: s
         return f"there is no ConfigMap {namespace}/{OBJECT}. Apply the manifest of weaveipam again"
     if entry is None:
         return "asking the API server how the cluster was formed"
+    same_endpoint = [agent.name for agent in formation.agents if agent.endpoint == node.endpoint]
+    if len(same_endpoint) > 1:
+        shared = explain_shared_address(node.endpoint.host, f"the nodes {listed(same_endpoint)}")
+        return f"{shared}. If one of these hosts no longer exists: kubectl delete node NAME"
     is_late = node.now >= formation.waiting_since + ADVICE_AFTER_S
     if entry.cluster:
         is_late = node.now >= formation.waiting_since + JOIN_ADVICE_AFTER_S

@@ -266,6 +266,18 @@ class Cluster:
         }
 
     @cached_property
+    def shared_node_addresses(self) -> dict[str, list[str]]:
+        """The internal IPs that several running Nodes report, each with the names of those Nodes."""
+        names: dict[str, list[str]] = {}
+        for node in self.nodes:
+            status = node["status"]
+            conditions = {it["type"]: it["status"] for it in status.get("conditions", ())}
+            internal = [it["address"] for it in status.get("addresses", ()) if it["type"] == "InternalIP"]
+            if internal and conditions.get("Ready") != "Unknown":  # a dead node's address can be reused
+                names.setdefault(internal[0], []).append(node["metadata"]["name"])
+        return {address: nodes for address, nodes in names.items() if len(nodes) > 1}
+
+    @cached_property
     def node_subnets(self) -> list[Cidr]:
         """The subnets that Calico has detected. Other node addresses are assumed to be in a /24 or /64."""
         notes = (node["metadata"].get("annotations", {}) for node in self.nodes)

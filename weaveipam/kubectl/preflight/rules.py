@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from weaveipam.config.cluster_facts import INSTALL_MODULES, NO_POD_CIDR, NO_STRICT_ARP, how_to_configure_proxy
+from weaveipam.config.cluster_facts import (
+    INSTALL_MODULES,
+    NO_POD_CIDR,
+    NO_STRICT_ARP,
+    explain_shared_address,
+    how_to_configure_proxy,
+)
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
 from weaveipam.kubectl.preflight.reader import is_true
@@ -66,6 +72,12 @@ def _enable_features(cluster: Cluster, plan: Plan) -> None:
 def _require_pod_network(cluster: Cluster, plan: Plan) -> None:
     if cluster.nodes and not cluster.pod_network and "pod-network" not in plan.features:
         plan.changes.append("The cluster has no pod network. Install one, or add the feature pod-network.")
+
+
+def _require_distinct_addresses(cluster: Cluster, plan: Plan) -> None:
+    for address, names in cluster.shared_node_addresses.items():
+        nodes = f"{len(names)} nodes, such as {names[0]} and {names[1]},"
+        plan.changes.append(f"{explain_shared_address(address, nodes)}.")
 
 
 def _choose_pod_cidrs(cluster: Cluster, plan: Plan) -> None:
@@ -234,6 +246,7 @@ def _fit_multus(cluster: Cluster, plan: Plan) -> None:
 
 RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_require_pod_network, {"services", "secondary-networks"}),
+    (_require_distinct_addresses, set(FEATURES)),
     (_choose_pod_cidrs, {"pod-network"}),
     (_avoid_overlaps, {"pod-network"}),
     (_prepare_distribution, {"pod-network"}),

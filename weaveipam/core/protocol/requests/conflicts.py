@@ -53,7 +53,7 @@ class UnallocatedPod(NamedTuple):
     """The pod, as `NAMESPACE/NAME`."""
     address: str
     holder: str = ""
-    """The key of another pod that has the address, on any node. Empty if none is known."""
+    """Another pod that has the address, on any node, or else its key. Empty if none is known."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,6 +31,7 @@ SETTLE_S = 3.0
 """Seconds to wait before rechecking suspects, so that a kubelet or the controller can report a change."""
 SUSPECTS_MAX = 100
 """The maximum number of suspects that one audit rechecks and reports. Duplicate IPs take priority."""
+_CAUSE_FIRST = "If cni-not-first is reported too, fix that first. "
 _ADDRESSES_PER_TURN = 1000
 """The number of addresses that are compared before yielding to the daemon's other clients."""
 
@@ -123,15 +124,15 @@ def _make_findings(suspects: Sequence[Suspect]) -> Iterator[ClusterProblem]:
             unallocated.setdefault(first.node, []).append(f"{address} of {first}")
             continue
         cure = (
-            f"Run `weaveipam lookup {format_address(first.family, first.address)}` to see whose address it "
-            "is, and recreate the other pods or Services."
+            f"{_CAUSE_FIRST}Run `weaveipam lookup {format_address(first.family, first.address)}` to see "
+            "whose address it is, and recreate the other pods or Services."
         )
         cause = f"Kubernetes reports {address} for {listed([*map(str, suspect.uses)])}."
         yield make_problem(DUPLICATE, cause, cure, tuple(sorted({use.node for use in suspect.uses} - {""})))
     for node, uses in sorted(unallocated.items()):
         cure = (
-            f"Recreate these {'pods' if node else 'Services'}. If another IPAM has assigned the addresses, "
-            "import them or exclude them from the pool."
+            f"{_CAUSE_FIRST if node else ''}Recreate these {'pods' if node else 'Services'}. If another IPAM "
+            "has assigned the addresses, import them or exclude them from the pool."
         )
         cause = f"Addresses are in use but not allocated, so they can be assigned again: {listed(uses)}."
         yield make_problem(UNALLOCATED, cause, cure, (node,) if node else ())

@@ -9,8 +9,7 @@ from typing import NamedTuple
 
 from ring.address import Family, parse_address
 from weaveipam.kube.client import PODS, Client, Object
-from weaveipam.kube.objects import condition_of
-from weaveipam.kube.pod_addresses import addresses_of
+from weaveipam.kube.pod_addresses import addresses_of, has_current_addresses
 from weaveipam.kube.service_status import SERVICES
 
 PAGE = 100
@@ -55,14 +54,9 @@ def uses_of_pod(pod: Object) -> list[Use]:
 
     A pod that is starting or terminating has no uses, because its status may be out of date.
     """
-    metadata, status = pod["metadata"], pod.get("status") or {}
-    containers = status.get("containerStatuses") or ()
-    has_exited = containers and all(
-        "terminated" in (container.get("state") or {}) for container in containers
-    )
-    has_no_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status") == "False"
-    if status.get("phase") != "Running" or "deletionTimestamp" in metadata or has_exited or has_no_sandbox:
+    if not has_current_addresses(pod):
         return []
+    metadata = pod["metadata"]
     node, domain = sys.intern(pod["spec"].get("nodeName", "")), (metadata.get("annotations") or {}).get(_VM)
     machine = f"VM {metadata['namespace']}/{domain}" if domain else ""
     uses: dict[tuple[Family, int], Use] = {}

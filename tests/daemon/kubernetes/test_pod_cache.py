@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.installation import ACCOUNT, install
 from simulations.testbeds.waiting import async_wait_until
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.effects import Report
@@ -25,6 +27,7 @@ from weaveipam.daemon.kubernetes.pod_cache import (
     MIRROR_ANNOTATION,
     PAUSE_S,
     PodCache,
+    TimedOutLookup,
 )
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind, Object
@@ -180,6 +183,25 @@ async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
     (report,) = reports  # a wait would have added one
     assert "pods-unread" == report.event
     assert "cannot" in str(dict(report.fields)["detail"])
+
+
+async def test_a_revoked_permission_is_not_a_pod_without_annotations(any_kubeconfig: Path) -> None:
+    """Once the daemon has been able to read pods, a denial counts as a timeout, so the pod can wait."""
+    access = from_kubeconfig([any_kubeconfig])
+    async with Client(access) as admin:
+        own = Access(
+            access.server, authority=access.authority, token=await install(admin, {"a": "192.0.2.1"})
+        )
+        await admin.create(PODS, pod("earlier"), "default")
+        async with following(own, []) as directory:
+            await async_wait_until(directory.pods)
+            assert not isinstance(await directory.find("default", "web", "1"), TimedOutLookup)
+            await admin.delete(Kind("clusterrolebindings", "rbac.authorization.k8s.io"), ACCOUNT)
+
+            await async_wait_until(
+                partial(directory.find, "default", "web", "1"),
+                accept=lambda lookup: isinstance(lookup, TimedOutLookup),
+            )
 
 
 async def test_a_new_pod_gets_its_namespace_as_it_is_now(any_kubeconfig: Path) -> None:

@@ -113,7 +113,7 @@ class PodLookup(NamedTuple):
 
 
 class TimedOutLookup(PodLookup):
-    """The incomplete result of a pod lookup for which the API server did not respond in time."""
+    """The incomplete result of a pod lookup that has timed out, or whose permission was revoked."""
 
     __slots__ = ()
 
@@ -161,6 +161,10 @@ class PodCache:
         """
         self._prefetch_queue: asyncio.Queue[tuple[str, float]] = asyncio.Queue()
         """The namespaces to prefetch, each with a time. One that was read since that time is skipped."""
+        self._permitted: set[Kind] = set()
+        """The kinds of objects that this process has read."""
+        self._revoked_at = -math.inf
+        """When a request was last denied that used to be permitted, which is as bad as a timeout."""
         self._has_warned = False
 
     async def follow(self) -> None:
@@ -300,7 +304,7 @@ class PodCache:
         elif self._requested_at(namespace) < now - REREAD_S:
             self._prefetch_queue.put_nowait((namespace, now))
         read = self._namespaces.get(namespace)
-        kind = TimedOutLookup if is_late and not (pod and read) else PodLookup
+        kind = TimedOutLookup if (is_late or self._revoked_at >= now) and not (pod and read) else PodLookup
         return kind(pod, read.namespace if read else None)
 
     def _requested_at(self, namespace: str) -> float:
@@ -330,14 +334,19 @@ class PodCache:
         """
         while True:
             try:
-                return _reduce_object(await self.client.get(kind, name, namespace))
+                item = _reduce_object(await self.client.get(kind, name, namespace))
             except NotFoundError:
                 return None
             except ForbiddenError as error:
+                if kind in self._permitted or (kind == PODS and self._pods.synced.is_set()):
+                    self._revoked_at = time.monotonic()
                 self._warn(error)
                 raise
             except (ApiError, ConfigError):
                 await asyncio.sleep(pause_s())
+            else:
+                self._permitted.add(kind)
+                return item
 
     def _warn(self, error: ApiError | ConfigError) -> None:
         """Logs a missing permission once, and ignores other errors."""

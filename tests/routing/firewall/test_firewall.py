@@ -100,6 +100,25 @@ def test_rejected_rules_are_critical(
     assert [] == findings_of(log.standing())
 
 
+def test_a_busy_iptables_does_not_mean_that_a_chain_is_gone(
+    host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An unwanted chain is removed later if another program held the lock at the first attempt."""
+    log, inputs = PlainLog("json", Level.INFO, io.StringIO()), FirewallInputs(PODS[:1])
+    within(host, lambda: Firewall(masquerade=True, forward_accept=False, log=log).reconcile(inputs))
+    busy = tmp_path / "iptables-nft"
+    busy.write_text("#!/bin/sh\necho 'Another app is currently holding the xtables lock.' >&2; exit 4\n")
+    busy.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    firewall = Firewall(masquerade=False, forward_accept=False, log=log)
+
+    within(host, lambda: firewall.reconcile(inputs))
+    assert "WEAVEIPAM-MASQ" in within(host, lambda: saved("nft"))
+    busy.unlink()
+    within(host, lambda: firewall.reconcile(inputs))
+    assert "WEAVEIPAM" not in within(host, lambda: saved("nft"))
+
+
 def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
     """
     A handover rule that cannot be set is not a finding, because some kernels reject the rule.

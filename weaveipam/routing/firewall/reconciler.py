@@ -11,7 +11,6 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -141,6 +140,7 @@ class Firewall:
             if (inputs.services is not None if name in {*SERVICE_TREES, HOST_PORTS} else inputs.prefixes)
         }
         failures: dict[_Failure, Report] = {}
+        is_clean = True
         for version in PROGRAMS:
             chains = self._desired_chains(version, inputs)
             for chain in chains:
@@ -150,10 +150,10 @@ class Firewall:
                     failure = _classify_failure(chain, inputs, error)
                     why = f"{failure.why}. The error for IPv{version} was: {error}"
                     failures.setdefault(failure, Report.warning(failure.event, why=why))
-            self._remove_unwanted(version, decidable.difference(chain.name for chain in chains))
+            is_clean &= self._remove_unwanted(version, decidable.difference(chain.name for chain in chains))
         self._log.update_all("firewall", {failure.why: report for failure, report in failures.items()})
         has_generation = self._iptables == Iptables("nft") and current[1] is not None
-        is_complete = checks_trees and not failures
+        is_complete = checks_trees and is_clean and not failures
         self._last_applied = current if has_generation and is_complete else None
 
     def _masqueraded(self, version: int, inputs: FirewallInputs) -> dict[Prefix, bool]:
@@ -211,21 +211,24 @@ class Firewall:
             why = f"{error}. The kernel needs the module nf_conntrack_netlink"
             self._log(Report.warning("flows-not-reset", chain=chain.name, why=why))
 
-    def _remove_unwanted(self, version: int, names: Collection[str]) -> None:
-        """Removes unwanted chains. Each is looked for only once, because no other program creates them."""
+    def _remove_unwanted(self, version: int, names: Collection[str]) -> bool:
+        """
+        Removes unwanted chains, and returns False if iptables was busy, so that the next call must retry.
+
+        Otherwise each chain is looked for only once, because no other program creates them.
+        """
+        absent = {(version, name) for name in names}
         for name in sorted(names):
-            with suppress(OSError, IptablesError):  # a host without iptables has no rules to remove
+            try:
                 if (version, name) not in self._known_absent and _remove_chain(version, name):
-                    self._log(
-                        Report.info(
-                            "firewall-removed",
-                            chain=name,
-                            family=version,
-                            why="no pool or option asks for it",
-                        )
-                    )
-        others = {entry for entry in self._known_absent if entry[0] != version}
-        self._known_absent = others.union((version, name) for name in names)
+                    why = "no pool or option asks for it"
+                    self._log(Report.info("firewall-removed", chain=name, family=version, why=why))
+            except (OSError, IptablesBusyError):
+                absent.remove((version, name))
+            except IptablesError:
+                continue  # a host without iptables has no rules to remove
+        self._known_absent = absent.union(entry for entry in self._known_absent if entry[0] != version)
+        return len(absent) == len(names)
 
 
 def _classify_failure(chain: Chain, inputs: FirewallInputs, error: Exception) -> _Failure:

@@ -54,16 +54,24 @@ class Iptables:
         Runs `iptables` or `ip6tables`, and returns its output, or None if it exits with an error.
 
         Raises:
-            IptablesError: the binary is missing, or times out.
+            IptablesError: the binary is missing, times out, or cannot get the lock.
         """
         result = self._execute(version, "", ["-w", str(_LOCK_WAIT_S), *arguments], "")
         return result.stdout if result.returncode == 0 else None
 
     def save(self, version: int, arguments: Sequence[str] = ()) -> str:
-        """Runs `iptables-save` and returns its output, which is empty if it failed."""
-        with suppress(IptablesError):
+        """
+        Runs `iptables-save` and returns its output, which is empty if the binary or the table is missing.
+
+        Raises:
+            IptablesBusyError: it times out, or cannot get the lock.
+        """
+        try:
             return self._execute(version, "-save", arguments, "").stdout
-        return ""
+        except IptablesBusyError:
+            raise
+        except IptablesError:
+            return ""
 
     def restore(self, version: int, text: str) -> None:
         """
@@ -74,8 +82,7 @@ class Iptables:
         """
         result = self._execute(version, "-restore", ["--noflush", "-w", str(_LOCK_WAIT_S)], text)
         if result.returncode != 0:
-            kind = IptablesBusyError if _BUSY.search(result.stderr) else IptablesError
-            raise kind(f"{result.args[0]}: {' '.join(result.stderr.split())}")
+            raise IptablesError(_describe_failure(result))
 
     def _execute(
         self, version: int, suffix: str, arguments: Sequence[str], text: str
@@ -85,7 +92,7 @@ class Iptables:
         if program is None:
             raise IptablesError(f"{name} was not found: install the package iptables")
         try:
-            return subprocess.run(  # noqa: S603 - an iptables binary, run without a shell
+            result = subprocess.run(  # noqa: S603 - an iptables binary, run without a shell
                 [program, *arguments],
                 input=text,
                 capture_output=True,
@@ -96,6 +103,14 @@ class Iptables:
             )
         except subprocess.TimeoutExpired:
             raise IptablesBusyError(f"{name} did not finish within {_TIMEOUT_S:g} s") from None
+        # A failure to get the lock must not look like the answer that a chain or rule does not exist.
+        if result.returncode != 0 and _BUSY.search(result.stderr):
+            raise IptablesBusyError(_describe_failure(result))
+        return result
+
+
+def _describe_failure(result: subprocess.CompletedProcess[str]) -> str:
+    return f"{result.args[0]}: {' '.join(result.stderr.split())}"
 
 
 def installed() -> list[Iptables]:

@@ -242,9 +242,9 @@ class RoutesLoop:
             self._outcome = outcome
             self._outcome_changed.set()
         self._pods.set_prefixes(outcome.prefixes)
-        self._tunnel_addresses.set_desired(
-            view.name, {} if view.state in _LEAVING else outcome.sources, view.pools
-        )
+        sources = {} if view.state in _LEAVING else outcome.sources
+        self._tunnel_addresses.set_desired(view.name, sources, outcome.pools, view.draining)
+        self._tunnel_addresses.node_count = len(view.nodes)
         masquerade = {
             prefix: pool.masquerade
             for pool in view.pools

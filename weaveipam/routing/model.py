@@ -155,3 +155,5 @@ class View:
     """
     missing: frozenset[str] = frozenset()
     """The names in `unrouted` for which no pool exists."""
+    draining: tuple[Prefix, ...] = ()
+    """The prefixes that a pending change removes from their pools, once nothing uses them."""

@@ -75,6 +75,7 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
         "ready": True,
         "older": [],
         "missing": [],
+        "draining": [],
         "known": True,
         "pools": [
             {

@@ -71,7 +71,12 @@ class Cluster:
 
     def _respond(self, routing: Routing) -> RoutingView:
         loans = SimpleNamespace(of=self._loans.get)
-        local: Any = SimpleNamespace(rings=self._rings, loans=loans, pools=_Pools([POOL]))
+        local: Any = SimpleNamespace(
+            rings=self._rings,
+            loans=loans,
+            pools=_Pools([POOL]),
+            cooldowns=SimpleNamespace(withheld=lambda _: ()),
+        )
         return routing.respond(GetRouting(), local, self._borrowed, "ready", self._moves, known=True)
 
     def whole_view(self) -> View:

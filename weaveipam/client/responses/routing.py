@@ -72,6 +72,8 @@ class RoutingView(TypedDict):
     """The requested pools that cannot be routed, each with the reason."""
     missing: list[str]
     """The names in `unrouted` for which no pool exists."""
+    draining: list[str]
+    """The ranges that a pending change removes from their pools, once nothing uses them."""
     members: list[MemberAddresses]
     """This daemon, and all members that own or use addresses of the pools."""
     older: list[str]

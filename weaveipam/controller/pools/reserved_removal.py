@@ -2,8 +2,8 @@
 Prepares draining addresses for removal from their pool.
 
 A range *drains* before it is removed: it is reserved, which stops new allocations, and pods release their
-addresses as they terminate. The addresses that nodes allocate for their own use would stay indefinitely, so
-they are released here.
+addresses as they terminate. `weaveipam routes` then releases its node's addresses. The allocations of
+gateways would stay indefinitely, so they are released here.
 """
 
 from __future__ import annotations
@@ -47,4 +47,5 @@ async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> 
 
 
 def _is_node_allocation(allocation: Allocation) -> bool:
+    # COMPAT(0.9.0, running): its `weaveipam routes` keeps a tunnel address while the range drains.
     return is_node_key(allocation.key, allocation.node or "") or allocation.key.startswith(GATEWAY)

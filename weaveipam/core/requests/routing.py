@@ -78,8 +78,10 @@ class Routing:
             known: Whether this node knows the owners yet.
         """
         rings = [local.rings[ring] for ring in _RINGS]
+        draining = tuple((ring.family, part) for ring in _RINGS for part in local.cooldowns.withheld(ring))
         # Comparing this tuple is cheap, because unchanged parts are identical objects.
-        inputs = (state, host_changes, known, local.pools.revision, *map(local.loans.of, _RINGS), borrowed)
+        loans = (*map(local.loans.of, _RINGS), borrowed)
+        inputs = (state, host_changes, known, local.pools.revision, loans, draining)
         cached_inputs, cached = self._cache.get(query, (None, None))
         if cached is not None and inputs == cached_inputs and all(map(is_, rings, cached.rings)):
             return cached.view
@@ -87,6 +89,7 @@ class Routing:
         fresh = _Cached(view, local.pools.revision, {}, rings, {}, host_changes)
         if known:
             fresh = self._fill(fresh, cached, query, local, borrowed)
+            fresh = fresh._replace(view=replace(fresh.view, draining=draining))
         if cached is None and len(self._cache) >= CACHED_MAX:
             self._cache.clear()
         if cached is not None and cached.view == fresh.view:  # keep returning the same object

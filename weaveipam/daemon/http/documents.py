@@ -294,6 +294,7 @@ def _routing_view(view: RoutingView) -> responses.RoutingView:
         "members": [*map(member_addresses_document, view.members)],
         "older": list(view.older),
         "missing": list(view.missing),
+        "draining": [format_range(*part) for part in view.draining],
         "ready": view.state == "ready",
         "pools": [*map(_routed_pool, view.pools)],
     }

@@ -72,6 +72,8 @@ class ReconcileResult(NamedTuple):
     """This node's address, or None if it is not known."""
     tunnel: TunnelPlan | None = None
     """The settings of the tunnel, or None if the host has none."""
+    pools: tuple[RoutedPool, ...] = ()
+    """The routed pools, without their refused ranges."""
 
 
 class _Applied(NamedTuple):
@@ -179,7 +181,7 @@ class Host:
         pods = _pod_criteria(prefixes, {own_address, *other_nodes}, uplinks)
         source_pools = self._needed_sources(view, far_nodes, hops)
         result = ReconcileResult(
-            prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address, settings
+            prefixes, view.unrouted, source_pools, mtu, refused, pods, own_address, settings, view.pools
         )
         if not refused:
             self._applied = _Applied(all_pools, versions, hops, other_nodes, far_nodes, uplinks, result)
@@ -397,7 +399,8 @@ class Host:
         if unreachable:
             why = (
                 tunnel_error
-                or "they are not on a network of this host, and routes.mode is direct: set it to auto"
+                or "they are not on a network of this host, and routes.mode is direct: "
+                "set it to auto on all nodes"
             )
             if hops.own is None:
                 why = "this node's own address is not known: set routes.node_address"

@@ -290,6 +290,7 @@ def _parse_view(document: Any, resolved: Mapping[str, Address | None]) -> View:
         owned=_parse_member_ranges(members, "owned"),
         lent=_parse_member_ranges(members, "lent"),
         missing=frozenset(document.get("missing", ())),
+        draining=_parse_prefixes(document.get("draining", ())),
     )
 
 

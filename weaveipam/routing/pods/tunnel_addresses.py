@@ -3,6 +3,9 @@ Allocates this node's own tunnel addresses from the pools that it routes.
 
 Without a tunnel address, the host would send packets to remote pods from its underlay address. The replies
 would then take a different path, and hosts with `rp_filter=1` would drop them.
+
+A range that drains can only be removed once it is unused. So the node gives up an address in such a range as
+soon as only the nodes' own addresses are left there, and not earlier, because the last pods still need it.
 """
 
 from __future__ import annotations
@@ -13,9 +16,10 @@ from functools import partial
 
 from weaveipam.client.errors import ConflictError, DaemonError
 from weaveipam.client.routes_client import RoutesClient
-from weaveipam.core.protocol.keys import node_key
+from weaveipam.core.protocol.keys import GATEWAY, NODE, node_key
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.model import Address, RoutedPool
+from weaveipam.routing.model import Address, Prefix, RoutedPool
+from weaveipam.routing.pods.underlay import contains
 from weaveipam.routing.rounds import Rounds
 from weaveipam.system.log import PlainLog
 
@@ -24,7 +28,9 @@ TTL_S = 30 * 86400
 RENEWAL_S = 3600.0
 """Seconds between renewals of the allocations."""
 _PAUSE_S = 5.0
-"""Seconds to wait before retrying a failed allocation."""
+"""Seconds to wait before retrying a failed allocation, or looking at a draining range again."""
+_PAUSE_PER_NODE_S = 0.2
+"""Each node asks all others about a draining range, so a large cluster does that less often."""
 
 
 def key_of(node: str, version: int) -> str:
@@ -49,6 +55,9 @@ class TunnelAddresses:
         self._node = ""
         self._desired: Mapping[int, str] = {}
         self._routed: Sequence[RoutedPool] = ()
+        self._draining: Sequence[Prefix] = ()
+        self.node_count = 1
+        """The size of the cluster."""
         self._changed = threading.Event()
         self._rounds = Rounds(self._changed.set)
         self._complete = True
@@ -60,7 +69,13 @@ class TunnelAddresses:
         self.addresses = present
         threading.Thread(target=self._run, name="sources", daemon=True).start()
 
-    def set_desired(self, node: str, pools: Mapping[int, str], routed: Sequence[RoutedPool] = ()) -> None:
+    def set_desired(
+        self,
+        node: str,
+        pools: Mapping[int, str],
+        routed: Sequence[RoutedPool] = (),
+        draining: Sequence[Prefix] = (),
+    ) -> None:
         """
         Specifies which addresses are needed. All others are released.
 
@@ -69,9 +84,10 @@ class TunnelAddresses:
             pools: The pool to allocate from, by IP version.
             routed: The routed pools. If they change, the allocations are repeated, because the range of an
                 address may have been removed.
+            draining: The prefixes that a pending change removes from their pools.
         """
-        if (node, pools, routed) != (self._node, self._desired, self._routed):
-            self._node, self._desired, self._routed = node, dict(pools), routed
+        if (node, pools, routed, draining) != (self._node, self._desired, self._routed, self._draining):
+            self._node, self._desired, self._routed, self._draining = node, dict(pools), routed, draining
             self._changed.set()
 
     def retry(self, timeout_s: float) -> None:
@@ -84,25 +100,24 @@ class TunnelAddresses:
             self._changed.clear()
             with self._rounds.track_round():
                 self._complete = self._sync()
-            self._changed.wait(RENEWAL_S if self._complete else _PAUSE_S)
+            self._changed.wait(self._pause_s())
+
+    def _pause_s(self) -> float:
+        if any(map(self._closed_around, self.addresses.values())):
+            return max(_PAUSE_S, _PAUSE_PER_NODE_S * self.node_count)
+        return RENEWAL_S if self._complete else _PAUSE_S
 
     def _sync(self) -> bool:
         """Allocates, renews and releases addresses as needed. Returns whether all requests succeeded."""
         node, desired = self._node, self._desired
         if not node:
             return True
-        addresses: dict[int, Address] = {}
-        errors = []
+        addresses, errors = dict(self.addresses), []
         for version in (4, 6):
             try:
-                if version in desired:
-                    addresses[version] = self._allocate(key_of(node, version), version, desired[version])
-                elif version in self.addresses:
-                    self._client.release(key_of(node, version))
+                self._sync_version(addresses, key_of(node, version), version, desired.get(version))
             except DaemonError as error:
                 errors.append(str(error))
-                if version in self.addresses and version in desired:
-                    addresses[version] = self.addresses[version]
         report = Report.warning("node-address-missing", why="; ".join(errors))
         self._log.update("sources", report if errors else None)
         if addresses != self.addresses:
@@ -110,10 +125,51 @@ class TunnelAddresses:
             self._wake()
         return not errors
 
-    def _allocate(self, key: str, version: int, pool: str) -> Address:
+    def _sync_version(self, addresses: dict[int, Address], key: str, version: int, pool: str | None) -> None:
+        """Updates the allocation of one IP version. Even after an error, `addresses` has no released one."""
+
+        def release() -> None:
+            self._client.release(key)
+            addresses.pop(version, None)
+
+        if version in addresses and (pool is None or self._blocks_removal(addresses[version])):
+            release()
+        prefixes = [it for each in self._routed if each.name == pool for it in each.prefixes]
+        closed = (*self._draining, *self._reserved())
+        usable = [it for it in prefixes if it.version == version and not any(contains(c, it) for c in closed)]
+        if pool is None or (prefixes and not usable and version not in addresses):
+            if closed:
+                release()  # an allocation from before a reboot is not on the tunnel, but would block a drain
+            return
         allocate = partial(self._client.allocate, key, family=version, pool=pool, durable=True, ttl=TTL_S)
         try:
-            return allocate().addresses[0].address
+            address = allocate().addresses[0].address
         except ConflictError:  # the key still has an address from a pool that is no longer routed
-            self._client.release(key)
-            return allocate().addresses[0].address
+            release()
+            address = allocate().addresses[0].address
+        if usable and not any(address in prefix for prefix in prefixes):  # this range is not routed
+            release()
+            address = allocate(within=usable[0]).addresses[0].address
+        addresses[version] = address
+
+    def _reserved(self) -> list[Prefix]:
+        return [prefix for pool in self._routed for prefix in pool.reserved]
+
+    def _closed_around(self, address: Address) -> list[Prefix]:
+        """
+        Returns the prefixes that are being removed together with an address, or none if it stays.
+
+        Reserved addresses count too, because the controller drains a range by reserving it.
+        """
+        if any(address in prefix for prefix in self._draining):
+            return [prefix for prefix in self._draining if prefix.version == address.version]
+        return [prefix for prefix in self._reserved() if address in prefix]
+
+    def _blocks_removal(self, address: Address) -> bool:
+        """Returns whether an address is in a draining range that only the nodes themselves still use."""
+        prefixes = self._closed_around(address)
+        keys = (it.key for prefix in prefixes for it in self._client.allocations(within=prefix))
+        try:
+            return bool(prefixes) and all(key.startswith((NODE, GATEWAY)) for key in keys)
+        except DaemonError:  # a member that does not respond may still have pods there
+            return False

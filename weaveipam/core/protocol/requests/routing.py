@@ -62,3 +62,5 @@ class RoutingView:
     """Always empty. It remains because it is a released field of the HTTP API."""
     missing: tuple[str, ...] = ()
     """The names in `unrouted` for which no pool exists, sorted."""
+    draining: tuple[tuple[Family, Range], ...] = ()
+    """The addresses that a pending change removes from their pools, sorted."""

@@ -99,10 +99,20 @@ def test_each_cause_has_one_finding_with_its_command(changes: dict[str, Any], ki
 )
 def test_the_command_fits_the_firewall(hook: str, drop: Drop, command: str) -> None:
     """The suggested command uses the host's firewall manager, which would undo a change made without it."""
-    drops = {packet: drop for packet in packets(HEALTHY) if packet.hook == hook}
+    drops = {packet: drop for packet in packets(HEALTHY) if packet.hook == hook and not packet.is_reply}
 
     (line,) = said(drops=drops).splitlines()
     assert command in line
+
+
+def test_no_advised_mtu_turns_ipv6_off() -> None:
+    """On a path that is too narrow for IPv6 in the tunnel, the advice stops at 1280."""
+    narrow: dict[str, Any] = {"paths": [FAR._replace(to_node=UPLINK._replace(mtu=1280))]}
+    dual = [POOL, ip_network("fd00:32::/64")]
+
+    assert "mtu = 1230" in said(**narrow)
+    assert "mtu = 1280" in said(**narrow, prefixes=dual)
+    assert not said(**narrow, prefixes=dual, mtu=1280)
 
 
 def test_the_longest_command_is_not_truncated() -> None:
@@ -110,7 +120,9 @@ def test_the_longest_command_is_not_truncated() -> None:
     facts = replace(HEALTHY, prefixes=[ip_network("fd00:1111:2222:3333:4444:5555:6666:7700/120")], paths=[])
     drop = Drop("inet firewalld", "filter_FORWARD_POLICIES", "firewalld")
 
-    (finding,) = findings_of(diagnose(replace(facts, drops=dict.fromkeys(packets(facts), drop))))
+    drops = {packet: drop for packet in packets(facts) if packet.hook == "forward"}
+
+    (finding,) = findings_of(diagnose(replace(facts, drops=drops)))
 
     assert finding.detail.endswith("firewall-cmd --reload")
 

@@ -62,7 +62,7 @@ HEALTHY = """
 IPVS = "ip link add kube-ipvs0 type bridge; ip address add 172.30.0.200/32 dev kube-ipvs0"
 ANNOUNCE = f"ip address add 172.30.0.200/32 metric {SERVICE_METRIC} valid_lft 600 preferred_lft 0 dev"
 STRICT_IPVS = f"{IPVS}; {ANNOUNCE} eth0; sysctl -qw net.ipv4.conf.all.arp_ignore=1"
-NO_INPUT = "iptables -A INPUT -p tcp -j DROP"
+NO_INPUT = "iptables -A INPUT -p tcp -m conntrack --ctstate NEW -j DROP"
 OFFICE = "198.51.100.64/26"
 OPEN_FORWARD = f"iptables -A FORWARD -m conntrack --ctorigsrc {CLIENTS} --ctorigdst 172.30.0.200 -j ACCEPT"
 NFT_INSERT = "nft insert rule ip host pass"
@@ -106,6 +106,7 @@ CLOSED, NFT_CLOSED = f"{ANNOUNCE} eth0; {POD_SOURCES}; {NODE_SOURCES}", f"{ANNOU
         ("ip -6 rule add table 51820; ip -6 route add ::/0 dev eth0 table 51820", "route-overridden: 51820"),
         ("ip route add 172.30.1.0/24 via 172.30.0.254 mtu 1400", "mtu-too-large: mtu = 1350"),
         ("ip6tables -P FORWARD DROP", "firewall-drops-pods: ip6tables -A FORWARD"),
+        ("ip6tables -A INPUT -p tcp -j DROP", "firewall-drops-pods: ip6tables -I INPUT -i veth+"),
         ("iptables -A OUTPUT -p udp -j REJECT", "firewall-drops-tunnel: iptables -I OUTPUT"),
         (NFT_POD_SOURCES, ""),
         (NFT_CLOSED, f"firewall-drops-services: {NFT_OPEN}"),

@@ -69,7 +69,8 @@ def test_probes_that_pass_or_were_not_sent_are_no_finding() -> None:
         (ProbeResult("b", 4, 1450, device="eth0"), "packets-lost", "unknown source addresses"),
         (ProbeResult("b", 4, 1450), "packets-lost", "no route"),
         (ProbeResult("b", 4, 1450, 9, passing_bytes=1370), "large-packets-lost", "set mtu = 1370"),
-        (ProbeResult("b", 4, 1450, 9), "large-packets-lost", "Set a lower mtu"),
+        (ProbeResult("b", 4, 1450, 9), "large-packets-lost", "Do not lower"),
+        (ProbeResult("b", 4, 1450, 9, passing_bytes=1230), "large-packets-lost", "Do not lower"),
     ],
 )
 def test_the_cause_depends_on_the_way_and_the_size(result: ProbeResult, kind: str, words: str) -> None:
@@ -78,3 +79,18 @@ def test_the_cause_depends_on_the_way_and_the_size(result: ProbeResult, kind: st
 
     assert report.event == kind
     assert all(text in str(report.fields) for text in (words, "b (IPv4 and IPv6)"))
+
+
+@pytest.mark.parametrize(
+    ("lost", "fine", "words"),
+    [("c", "b", "Only c is affected"), ("bc", "", "This node is in every"), ("b", "", "between these nodes")],
+)
+def test_the_suspect_link_comes_before_a_lower_mtu(lost: str, fine: str, words: str) -> None:
+    """The first step for lost large packets is harmless, and names the node that is in every lost pair."""
+    results = [
+        ProbeResult(name, 4, 1450, 9, 9 if name in fine else None, passing_bytes=1230) for name in lost + fine
+    ]
+
+    (report,) = diagnose_losses(results, 6785)
+
+    assert str(report.fields).index(words) < str(report.fields).index("podNetwork.mtu=1230")

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from weaveipam.routing.check.verdicts import Packet
-from weaveipam.routing.model import Address
+from weaveipam.routing.model import POD_DEVICES, Address, Prefix
 
 NODES, PODS, CLIENTS = "NETWORK_OF_THE_NODES", "NETWORK_OF_THE_PODS", "NETWORK_OF_THE_CLIENTS"
 """Placeholders in a command, each of which the operator must replace with a CIDR."""
@@ -36,6 +36,11 @@ class Drop(NamedTuple):
         return " " not in self.table
 
     @property
+    def is_tailscale(self) -> bool:
+        """Whether the chain is the one in which Tailscale drops its range on all other devices."""
+        return self.chain == "ts-input"
+
+    @property
     def place(self) -> str:
         """A description of the firewall, for use as the subject of a sentence."""
         table = self.table if self.is_iptables else f"nftables table {self.table}"
@@ -52,6 +57,23 @@ def for_pods(drop: Drop, version: int, pairs: Sequence[tuple[str, str]]) -> str:
         return _iptables(drop, "forward", *(f"-s {one} -d {two}" for one, two in pairs))
     family = _FAMILIES[version]
     return _nft(drop, *(f"{family} saddr {one} {family} daddr {two}" for one, two in pairs))
+
+
+def for_pod_replies(drop: Drop, pods: Prefix) -> str:
+    """
+    Returns the command that lets the replies of local pods reach the host, and opens no port for them.
+
+    Tailscale's chain drops their requests too, so they skip it, and the host's other rules still apply.
+    """
+    if drop.is_iptables:
+        match = f"-i {POD_DEVICES}+ -s {pods}"
+        if drop.is_tailscale:
+            return f"{drop.table} -I {drop.chain} {match} -j RETURN"
+        return _iptables(drop, "input", f"{match} -m conntrack --ctstate ESTABLISHED,RELATED")
+    match = f"iifname '\"{POD_DEVICES}*\"' {_FAMILIES[pods.version]} saddr {pods}"
+    if drop.is_tailscale:
+        return f"nft insert rule {drop.table} {drop.chain} {match} return"
+    return _nft(drop, f"{match} ct state established,related")
 
 
 def for_services(drop: Drop, address: Address) -> str:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from ipaddress import ip_address
+from ipaddress import IPv6Network, ip_address
 from typing import Final, NamedTuple
 
 from weaveipam.config.cluster_facts import NO_STRICT_ARP, how_to_configure_proxy
@@ -21,6 +21,7 @@ from weaveipam.routing.check.allow_rules import (
     PODS,
     Drop,
     for_nodes,
+    for_pod_replies,
     for_pods,
     for_service_port,
     for_services,
@@ -28,6 +29,7 @@ from weaveipam.routing.check.allow_rules import (
 from weaveipam.routing.check.verdicts import Insiders, Packet
 from weaveipam.routing.kernel.routes import MAIN_TABLE, Route, RouteLookup
 from weaveipam.routing.model import POD_DEVICES, Address, Device, Port, Prefix
+from weaveipam.routing.pods.ipv6 import MTU_MIN_BYTES, how_to_set_mtu
 from weaveipam.routing.pods.tunnel import DEVICE, OVERHEAD_BYTES
 
 ROUTING_DAEMONS = frozenset({11, 12, 186, 187, 188})
@@ -173,6 +175,7 @@ def diagnose(facts: Facts) -> list[Report]:
         _check_nat,
         _check_duplicates,
         _check_pod_firewall,
+        _check_input_firewall,
         _check_service_firewall,
         _check_ipvs_firewall,
         _check_tunnel_firewall,
@@ -183,7 +186,7 @@ def diagnose(facts: Facts) -> list[Report]:
 
 def packets(facts: Facts) -> list[Packet]:
     """Returns test packets that this host's firewalls must allow."""
-    pairs = (*_pod_packets(facts), *_node_packets(facts))
+    pairs = (*_pod_packets(facts), *_node_packets(facts), *_reply_packets(facts))
     groups = (
         *(pair for _, pair in pairs),
         *_client_packets(facts),
@@ -221,6 +224,14 @@ def _node_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]
         if path.node is not None and path.node.version == prefix.version:
             packet = Packet("forward", path.node, prefix[0], "tcp", _POD_PORT, path.to_address.device, _POD)
             yield prefix, (packet, packet._replace(destination=prefix[-1]))
+
+
+def _reply_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]:
+    """Yields pairs of replies from local pods to this node, such as those to the kubelet's probes."""
+    for prefix in sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]:
+        node = facts.own if facts.own is not None and facts.own.version == prefix.version else prefix[0]
+        packet = Packet("input", prefix[0], node, "tcp", _POD_PORT, _POD, is_reply=True)
+        yield prefix, (packet, packet._replace(source=prefix[-1]))
 
 
 def _client_packets(facts: Facts) -> Iterator[list[Packet]]:
@@ -401,7 +412,7 @@ def _describe_foreign_table(path: PathToAddress, table: int, destination: Prefix
     return (
         f"{_describe_outcome(path)}, because table {table} comes before our routes and has a route to "
         f"{destination}. VPNs create such tables. Put a rule before it: {_IP[path.prefix.version]} "
-        f"rule add to {path.prefix} lookup main priority 100"
+        f"rule add to {path.prefix} lookup main priority 1"
     )
 
 
@@ -427,10 +438,14 @@ def _check_mtu(facts: Facts) -> Iterator[Report]:
         if path.node is not None and path.to_node.mtu and not path.to_node.is_local
     ]
     limit, narrowest = min(limits, key=lambda entry: entry[0], default=(facts.mtu, RouteLookup()))
-    if limit < facts.mtu:
+    # A smaller MTU would turn IPv6 off. If the fragments are lost, the probes report that.
+    has_ipv6 = any(isinstance(prefix, IPv6Network) for prefix in facts.prefixes)
+    advised = max(limit, MTU_MIN_BYTES) if has_ipv6 else limit
+    if advised < facts.mtu:
         why = (
             f"pods have the MTU {facts.mtu}, but the path to other nodes over {narrowest.device.name} has "
-            f"room for {limit}. Set mtu = {limit} in [routes] on all nodes, and create the pods again"
+            f"room for {limit}. Unless you can raise the MTU of that path, {how_to_set_mtu(advised)}, and "
+            "create the pods again"
         )
         yield Report.warning("mtu-too-large", why=why)
 
@@ -470,6 +485,23 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
                 f"API server to webhooks. Let them pass: {command}"
             )
             yield Report.warning("firewall-drops-pods", why=why)
+
+
+def _check_input_firewall(facts: Facts) -> Iterator[Report]:
+    for prefix, pair in _reply_packets(facts):
+        if not facts.drops.keys() >= set(pair):
+            continue
+        drop, remedy = facts.drops[pair[0]], "Let them pass"
+        if drop.is_tailscale:
+            remedy = (
+                "Tailscale claims 100.64.0.0/10, so move the pool to another range. Until then, exempt the "
+                "pods after each start of Tailscale"
+            )
+        why = (
+            f"{drop.place} drops the replies of pods in {prefix} to their own node, so the kubelet's probes "
+            f"fail. {remedy}: {for_pod_replies(drop, prefix)}"
+        )
+        yield Report.warning("firewall-drops-pods", why=why)
 
 
 def _check_service_firewall(facts: Facts) -> Iterator[Report]:

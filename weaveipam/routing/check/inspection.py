@@ -180,7 +180,7 @@ class HostInspector:
 
     def _set_results(self, results: Sequence[ProbeResult]) -> None:
         self._results = results
-        self._report("probes", list(diagnose_losses(results, self._config.port)))
+        self._report("probes", list(diagnose_losses(results, self._config.port, self._monitor.passing)))
 
     def _inspect_host(self, routed: AppliedRouting, *, force_reload: bool) -> None:
         announcer = self._announcer

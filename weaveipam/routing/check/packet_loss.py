@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from ring.address import Family
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.flows import SYN, Sample
+from weaveipam.routing.pods.ipv6 import MTU_MIN_BYTES, how_to_set_mtu
 from weaveipam.routing.pods.tunnel import DEVICE
 
 COMMON_MTUS = (1280, 1360, 1380, 1400, 1420, 1440, 1450, 1460, 1480, 1492, 1500, 8896, 9000)
@@ -86,8 +88,14 @@ def judge_loss(result: ProbeResult, samples: Sequence[Sample]) -> ProbeResult:
     return result._replace(small_us=None, full_us=None, is_lossy=True)
 
 
-def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
-    """Yields a finding for each kind of packet loss in `results`. `port` is the tunnel's UDP port."""
+def diagnose_losses(
+    results: Sequence[ProbeResult], port: int, passing: Collection[str] = ()
+) -> Iterator[Report]:
+    """
+    Yields a finding for each kind of packet loss in `results`.
+
+    `port` is the tunnel's UDP port, and `passing` are nodes to which the path monitor sees no loss.
+    """
     lost = [result for result in results if not result.skipped and result.full_us is None]
     yield from _diagnose_partial(lost)
     silent = [it for it in lost if it.small_us is None and not it.lost_protocols and not it.is_lossy]
@@ -95,7 +103,7 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
         why = (
             f"this host has no route to the pods of {_nodes(unrouted)}. Mode direct only reaches neighbours, "
             'and IPv6 pods only if the nodes know each other by IPv6. Set mode = "auto" in [routes] on '
-            "all nodes"
+            "all nodes (Helm: podNetwork.mode)"
         )
         yield Report.warning("packets-lost", why=why)
     if vxlan := [result for result in silent if result.device == DEVICE]:
@@ -109,7 +117,8 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
         why = (
             f"probes between pod addresses get no response from {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
             "-ni any udp port 33434. If they do not arrive, the network may drop unknown source addresses, "
-            'as most clouds do. Allow the pools there, or set mode = "vxlan" in [routes] on all nodes'
+            'as most clouds do. Allow the pools there, or set mode = "vxlan" in [routes] on all nodes '
+            "(Helm: podNetwork.mode)"
         )
         yield Report.warning("packets-lost", why=why)
     if cut_off := [result for result in results if result.is_cut_off]:
@@ -120,13 +129,35 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
         )
         yield Report.warning("packets-lost", why=why)
     if large := [result for result in lost if result.small_us is not None]:
-        passing = min(result.passing_bytes for result in large)
-        remedy = f"Packets of {passing} bytes pass, so set mtu = {passing}" if passing else "Set a lower mtu"
+        fine = {*passing, *(result.node for result in results if result.full_us is not None)}
         why = (
             f"small packets reach {_nodes(large)}, but those of {large[0].size_bytes} bytes are lost, so "
-            f"connections hang. {remedy} in [routes] on all nodes, and create the pods again"
+            f"connections hang. {_suspect_link(large, fine)} {_mtu_remedy(large, results)}"
         )
         yield Report.warning("large-packets-lost", why=why)
+
+
+def _suspect_link(large: Sequence[ProbeResult], passing: set[str]) -> str:
+    """Says where to look for a small MTU. That comes first, because the nodes' own packets are lost too."""
+    lost = {result.node for result in large}
+    fine = passing - lost
+    parts = "interface, switch port and VPN"
+    if fine and len(lost) == 1:
+        return f"Only {min(lost)} is affected, so first check the MTU of its {parts}."
+    if not fine and len(lost) > 1:
+        return f"This node is in every lost pair, so first check the MTU of its {parts}."
+    return "First check the MTU of the interfaces, switch ports and VPNs between these nodes."
+
+
+def _mtu_remedy(large: Sequence[ProbeResult], results: Sequence[ProbeResult]) -> str:
+    passing = min(result.passing_bytes for result in large)
+    if passing < MTU_MIN_BYTES and any(result.family == Family.V6 for result in results):
+        return f"Do not lower the MTU of pods below {MTU_MIN_BYTES} instead, because IPv6 needs that"
+    change = how_to_set_mtu(passing) if passing else "set a lower mtu in [routes] (Helm: podNetwork.mtu)"
+    return (
+        f"Only if the network cannot carry larger packets, {change}, and create the pods again. If the nodes "
+        "suggest different values, use the smallest"
+    )
 
 
 def _diagnose_partial(lost: Sequence[ProbeResult]) -> Iterator[Report]:

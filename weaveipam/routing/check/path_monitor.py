@@ -35,6 +35,8 @@ class PathMonitor:
         self._ranges: Ranges = {}
         self.failing: Mapping[str, float] = {}
         """The nodes that failed the last round, each with the monotonic time since which it has failed."""
+        self.passing: Collection[str] = ()
+        """The nodes that passed the last round."""
 
     def lasting(self) -> list[str]:
         """Returns the nodes whose probes have failed for at least `LASTING_S`."""
@@ -62,6 +64,7 @@ class PathMonitor:
                 fails |= self._test(view.name, changed, mtu, SAMPLES)
         finally:
             self.failing = {node: self.failing.get(node, began_at) for node in fails if fails[node]}
+            self.passing = fails.keys() - self.failing.keys()
 
     def _test(self, me: str, nodes: Collection[str], mtu: int, count: int) -> dict[str, bool]:
         """Sends up to `count` probes of each kind, and returns whether each probed node loses too many."""

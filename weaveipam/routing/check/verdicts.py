@@ -39,7 +39,7 @@ class Insiders(NamedTuple):
 
 
 class Packet(NamedTuple):
-    """A hypothetical first packet of a connection."""
+    """A hypothetical packet, which is the first of its connection unless it `is_reply`."""
 
     hook: Hook
     source: Address
@@ -56,6 +56,7 @@ class Packet(NamedTuple):
     """If set, the packet stands for those of all other clients."""
     is_to_any_pod: bool = False
     """Whether `destination` and `outgoing` are unknown, because another program provides the pod network."""
+    is_reply: bool = False
 
 
 class _ChainResult(NamedTuple):
@@ -151,7 +152,7 @@ def _known_bytes(packet: Packet) -> Known:
         rules.IN_INDEX: rules.word(packet.incoming.number),
         rules.IN_NAME: os.fsencode(packet.incoming.name),
         rules.IS_LOCAL: bytes([packet.hook == "input"]),
-        rules.CT_STATE: rules.word(rules.CT_NEW),
+        rules.CT_STATE: rules.word(rules.CT_ESTABLISHED if packet.is_reply else rules.CT_NEW),
         rules.CT_STATUS: rules.word(rules.IPS_DST_NAT if packet.is_dnat else 0),
     }
     if not packet.is_to_any_pod:

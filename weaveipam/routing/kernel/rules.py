@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple, Protocol, TypeAlias
 
 Action: TypeAlias = Literal["accept", "drop", "return", "jump", "goto", "snat", "dnat"]
 
-CT_NEW, CT_UNTRACKED, IPS_SRC_NAT, IPS_DST_NAT = 0x8, 0x40, 0x10, 0x20
+CT_ESTABLISHED, CT_NEW, CT_UNTRACKED, IPS_SRC_NAT, IPS_DST_NAT = 0x2, 0x8, 0x40, 0x10, 0x20
 """Bits of `CT_STATE` and `CT_STATUS`."""
 
 

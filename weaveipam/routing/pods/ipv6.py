@@ -10,6 +10,11 @@ MTU_MIN_BYTES = 1280
 _SETTINGS = NET_SYSCTLS / "ipv6" / "conf"
 
 
+def how_to_set_mtu(mtu: int) -> str:
+    """Returns the part of a sentence that tells an operator how to change the MTU of pods."""
+    return f"set mtu = {mtu} in [routes] on all nodes (Helm: podNetwork.mtu={mtu})"
+
+
 def why_no_ipv6(mtu: int, *, has_tunnel: bool) -> str | None:
     """
     Returns why IPv6 is unusable and how to fix that, or None if it is usable.
@@ -21,7 +26,7 @@ def why_no_ipv6(mtu: int, *, has_tunnel: bool) -> str | None:
     if mtu < MTU_MIN_BYTES:
         return (
             f"the MTU of pods is {mtu}, and IPv6 needs {MTU_MIN_BYTES}. Raise the MTU of the network between "
-            f"the nodes, or set mtu = {MTU_MIN_BYTES} in [routes] if that network carries fragments"
+            f"the nodes, or, if that network carries fragments, {how_to_set_mtu(MTU_MIN_BYTES)}"
         )
     # Writing to `all` changes every device, but IPv6 may have been re-enabled on individual devices since.
     if all(map(_is_disabled, [TUNNEL_DEVICE] if has_tunnel else ["all", "default"])):

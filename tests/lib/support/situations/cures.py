@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import shutil
 import socket
@@ -57,6 +58,22 @@ def details(cluster: Nodes, host: str, kind: str) -> list[str]:
     return found
 
 
+def follow(cluster: Nodes, host: str, detail: str) -> None:
+    """Runs the commands at the end of a finding. They must not change the host in any other way."""
+    advice = detail.rpartition(": ")[2].replace(NODES, "172.30.0.0/23")
+    before = settings_of(cluster, host)
+    run(cluster, host, *advice.split("; "))
+    changed = {line.partition(" = ")[0] for line in before ^ settings_of(cluster, host)}
+    assert not {it for it in changed if it not in advice}, advice
+
+
+def settings_of(cluster: Nodes, host: str) -> set[str]:
+    """The sysctls of a host and its uplinks, its addresses, and its default routes."""
+    sysctls = run(cluster, host, r"sysctl -a -r '^net\.ipv[46]\.(ip_forward$|conf\.(all|default|eth.)\.)'")
+    others = run(cluster, host, "ip -brief -4 address show dev eth0", "ip route show default")
+    return {*sysctls.splitlines(), *others.splitlines()}
+
+
 def cured(outage: Outage, host: str, kind: str) -> Callable[[Nodes], None]:
     """Expects that an outage ends after the commands at the end of a host's findings."""
     assert kind != "conntrack-full", "its command changes the whole machine"
@@ -64,9 +81,21 @@ def cured(outage: Outage, host: str, kind: str) -> Callable[[Nodes], None]:
     def works(cluster: Nodes) -> None:
         with outage(cluster):
             for detail in details(cluster, host, kind):
-                run(cluster, host, *detail.rpartition(": ")[2].replace(NODES, "172.30.0.0/23").split("; "))
+                follow(cluster, host, detail)
 
     return works
+
+
+def responds(namespace: str, address: str, port: int, source: str = "") -> bool:
+    """Whether a connection is accepted or refused, rather than dropped."""
+
+    def connect() -> bool:
+        with socket.socket() as connection:
+            connection.bind((source, 0))
+            connection.settimeout(0.3)
+            return connection.connect_ex((address, port)) in {0, errno.ECONNREFUSED}
+
+    return within(namespace, connect)
 
 
 @contextmanager
@@ -153,6 +182,15 @@ def _both_ports_open(cluster: RoutedCluster) -> None:
         eventually(cluster, lambda: not ping())
 
     cured(outage, "b", "firewall-drops-tunnel")(cluster)
+    for problem in check(cluster, (), "b"):
+        if problem["kind"] == "firewall-drops-pods":  # a stateless input chain drops the pods' replies
+            follow(cluster, "b", problem["detail"])
+            assert ping_once(cluster.namespace("b"), pods[0].addresses[0])
+    with commands("router", ["ip address add 198.18.0.1 dev lo"], ["ip address del 198.18.0.1/32 dev lo"])(
+        cluster
+    ):
+        assert not responds(cluster.lab.switch, _ADDRESSES["b"], GOSSIP_PORT, "198.18.0.1"), "a stranger"
+    assert not responds(cluster.namespace("a"), _ADDRESSES["b"], 22), "another port"
     for pod in pods:
         cluster.remove_pod(pod)
 
@@ -220,6 +258,7 @@ _REJECT = """*filter
 -A FORWARD -j WEAVEIPAM-FORWARD
 COMMIT
 """
+_NO_EARLY_VPN = [line.replace("5270", "50") for line in NO_VPN]
 _PODS_PASS = cured(pods_cut_off, "b", "firewall-drops-pods")
 
 ROWS = (
@@ -234,7 +273,7 @@ ROWS = (
     Situation(
         "vpn-table-covers-the-pool",
         ORDINARY,
-        commands("b", VPN, (*NO_VPN, "ip rule del priority 100")),
+        commands("b", [it.replace("5270", "50") for it in VPN], (*_NO_EARLY_VPN, "ip rule del priority 1")),
         cured(pods_cut_off, "b", "route-overridden"),
     ),
     Situation("advised-mtu", ORDINARY, works=_advised_mtu_passes, nightly=True),

@@ -146,8 +146,10 @@ def _how_to_move(pool: RoutedPool, prefix: Prefix) -> str:
     """Returns the next step of moving a pool. Without another range, a drain would stop all new pods."""
     if any(contains(reserved, prefix) for reserved in pool.reserved):
         return (
-            "finish moving the pool: create the pods of this range again, and then list only the other "
-            f"ranges in weaveipam pool change {pool.name} --range ... --drain"
+            "finish moving the pool. Create the pods of this range again, and then delete the range from the "
+            "pool's definition. Unless a WeavePool or a configuration file has that definition, save it with "
+            f"`weaveipam pool show {pool.name} -o json | jq .definition > pool.json`, edit it, and run: "
+            f"weaveipam pool change {pool.name} --file pool.json --drain"
         )
     return (
         "move the pool. First add a range that no host or Service uses, and reserve the old one, which "

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from ipaddress import ip_address, ip_network
 from itertools import permutations
+from typing import Any
 
 import pytest
 
@@ -60,6 +61,10 @@ def weaveipam(cluster: RoutedCluster, words: str) -> str:
     return str(done.stdout)
 
 
+def _definition(cluster: RoutedCluster) -> dict[str, Any]:
+    return dict(json.loads(weaveipam(cluster, "pool show pods -o json"))["definition"])
+
+
 def _restart_all(cluster: RoutedCluster, detail: str, setting: str) -> None:
     """Applies the value that a finding gives for a setting in `[routes]`, until the cluster ends."""
     (value,) = re.findall(rf'{setting} = "?(\w+)', detail)
@@ -72,8 +77,8 @@ def _restart_all(cluster: RoutedCluster, detail: str, setting: str) -> None:
 
 def _pool_moves(cluster: RoutedCluster) -> None:
     """The advice for an overlap moves a pool with tunnel addresses, and pods can start at every step."""
-    weaveipam(cluster, "pool change pods --label team=blue")
-    before = json.loads(weaveipam(cluster, "pool show pods -o json"))
+    weaveipam(cluster, "pool change pods --label team=blue --cooldown 7 --add-exclude 10.32.0.250")
+    before = _definition(cluster)
     run(cluster, "c", "ip link add virbr0 up type bridge", "ip address add 10.32.0.249/30 dev virbr0")
     with live_pods(cluster):
         (detail,) = details(cluster, "c", "pool-overlaps")
@@ -82,10 +87,14 @@ def _pool_moves(cluster: RoutedCluster) -> None:
         pods_reach_each_other(cluster)
     with live_pods(cluster) as pods:
         assert all(ip_address(pod.addresses[0]) in ip_network(_NEW) for pod in pods)
-        last_step = details(cluster, "c", "pool-overlaps")[0].rpartition("weaveipam ")[2]
-        weaveipam(cluster, f"{last_step.replace('...', _NEW)} --timeout 120")
-    after = json.loads(weaveipam(cluster, "pool show pods -o json"))
-    assert (before["labels"], False) == (after["labels"], "10.32.0." in json.dumps(after))
+        last_step = details(cluster, "c", "pool-overlaps")[0].rpartition(": weaveipam ")[2]
+        edited, file = _definition(cluster), cluster.daemons["a"].plan.directory / "pool.json"
+        edited["ranges"] = [entry for entry in edited["ranges"] if POOL not in str(entry)]
+        file.write_text(json.dumps(edited))
+        weaveipam(cluster, f"{last_step.replace(file.name, str(file))} --timeout 120")
+    after = _definition(cluster)
+    assert after["ranges"] == edited["ranges"] == [_NEW]
+    assert before | {"ranges": ()} == after | {"ranges": ()}
     pods_reach_each_other(cluster)
 
 

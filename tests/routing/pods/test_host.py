@@ -116,7 +116,7 @@ def test_the_tunnel_comes_and_goes_with_far_nodes(kernel: Kernel) -> None:
     """The tunnel exists while a node needs it. All other nodes are reached directly."""
     assert kernel.follow(VIEW) == ALL
     assert kernel.follow(VIEW, RoutesConfig(mode="direct"))[FAR] == "None"
-    assert "set it to auto" in kernel.events()["nodes-unreachable"]
+    assert 'mode = "auto"' in kernel.events()["nodes-unreachable"]
 
     moved = replace(VIEW, nodes={**NODES, "far": ip_address("172.30.0.3")})
     assert kernel.follow(VIEW) == ALL

@@ -400,7 +400,7 @@ class Host:
             why = (
                 tunnel_error
                 or "they are not on a network of this host, and routes.mode is direct: "
-                "set it to auto on all nodes"
+                'set mode = "auto" in [routes] on all nodes (Helm: podNetwork.mode)'
             )
             if hops.own is None:
                 why = "this node's own address is not known: set routes.node_address"

@@ -235,6 +235,12 @@ ROWS = (
         nightly=True,
     ),
     Situation(
+        "advice-for-unreachable-nodes",
+        routed_site(APART, arguments=("--mode", "direct")),
+        works=_setting_cures("nodes-unreachable", "mode"),
+        nightly=True,
+    ),
+    Situation(
         "advice-for-a-large-mtu",
         routed_site(APART, arguments=("--mtu", "1500")),
         works=_setting_cures("mtu-too-large", "mtu"),

@@ -318,6 +318,25 @@ tests:
               description: Run `kubectl weaveipam check` to see the cause and the fix.
               runbook: docs/monitoring.md#weaveipamkubernetesproblem
 
+  - name: A lost permission to watch Services pages once
+    interval: 1m
+    input_series:
+      - series: weaveipam_kubernetes_findings{job="w",instance="a",kind="services-unwatched"}
+        values: 0 1x12
+      - series: weaveipam_kubernetes_findings{job="w",instance="b",kind="services-unwatched"}
+        values: 0 1x12
+    alert_rule_test:
+      - {alertname: WeaveipamServicesUnwatched, eval_time: 0m, exp_alerts: []}
+      - alertname: WeaveipamServicesUnwatched
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: w}
+            exp_annotations:
+              summary: The daemons have no permission to watch Services, so they miss all changes.
+              description: Apply the manifests of weaveipam again, or upgrade its chart.
+              runbook: docs/monitoring.md#weaveipamservicesunwatched
+      - {alertname: WeaveipamKubernetesProblem, eval_time: 12m, exp_alerts: []}
+
   - name: Services that were disabled page while they have addresses, but an outage that has ended does not
     interval: 30s
     input_series:

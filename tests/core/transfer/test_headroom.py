@@ -9,7 +9,7 @@ import pytest
 
 from ring.address import Family
 from support.cluster import Cluster, messages, pool
-from weaveipam.core.protocol.messages.transfer import Grant, SpaceRequest
+from weaveipam.core.protocol.messages.transfer import Grant, Need, SpaceRequest
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
@@ -145,6 +145,19 @@ def test_a_node_with_512_addresses_can_start_250_pods_alone() -> None:
     cluster.cut.add("b")
 
     assert len(start_pods(cluster, "b", 250)) == 250
+
+
+def test_a_lost_request_for_headroom_is_repeated_as_one() -> None:
+    """A donor never mistakes the retry for an ordinary refill, which it would serve by other rules."""
+    cluster = form("a", PODS)
+    age(cluster, "a")
+    cluster.drop = lambda _, send: any(getattr(it, "need", None) is Need.HEADROOM for it in messages(send))
+    join(cluster, "b")
+    cluster.sent.clear()
+    cluster.run(QUIET_S)
+
+    requests = [it for _, send in cluster.sent for it in messages(send) if isinstance(it, SpaceRequest)]
+    assert {request.need for request in requests} == {Need.HEADROOM}
 
 
 def test_only_selected_nodes_share_a_pool() -> None:

@@ -55,15 +55,15 @@ def test_a_ragged_boundary_is_straightened_once_its_pods_end(*, manual: bool, ci
     assert cidrs == sum(len([*blocks(each)]) for name in "ab" for each in owned(cluster, name))
 
 
-@pytest.mark.parametrize("count", [1, 2, 4])
-def test_static_ips_attract_no_further_addresses(count: int) -> None:
+@pytest.mark.parametrize(("first", "count"), [(300, 1), (300, 4), (255, 2), (301, 3)])
+def test_static_ips_attract_no_further_addresses(first: int, count: int) -> None:
     """The owner of a few addresses amid another daemon's free range gets none of their neighbours."""
     cluster = form("ab")
-    for offset in range(300, 300 + count):
+    for offset in range(first, first + count):
         claim(cluster, "b", offset)
     cluster.run(90.0)
 
-    assert owned(cluster, "b") == (Range(300, 300 + count), Range(1024, 2048))
+    assert owned(cluster, "b") == (Range(first, first + count), Range(1024, 2048))
 
 
 def test_a_sticky_name_takes_only_its_own_address_along() -> None:

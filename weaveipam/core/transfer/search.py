@@ -259,8 +259,8 @@ class Searches:
     def _ask(self, search: Search, owner: Peer, now: float) -> list[Step]:
         """Asks an owner on behalf of the waiting clients. Returns no steps if the owner is unreachable."""
         query, size, need = search.query, self._donors.size(search), search.need
-        if owner in search.rich:
-            search.rich.remove(owner)
+        if query.is_for_headroom or owner in search.rich:
+            search.rich.discard(owner)
             size, need = 1, Need.HEADROOM
         clients = self._waiting.of_query(query) if query.within else []
         durable = any(client.request.cluster_wide and client.request.durable for client in clients)

@@ -39,9 +39,11 @@ def has_current_addresses(pod: Object) -> bool:
     status = pod.get("status") or {}
     containers = status.get("containerStatuses") or ()
     has_exited = containers and all("terminated" in (each.get("state") or {}) for each in containers)
-    has_no_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status") == "False"
-    is_ending = "deletionTimestamp" in pod["metadata"] or has_exited
-    return status.get("phase") == "Running" and not (is_ending or has_no_sandbox)
+    has_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status")
+    # A pod with a duplicate IP often crashes, and keeps its sandbox while its containers are restarted.
+    restarts = has_sandbox == "True" and (pod.get("spec") or {}).get("restartPolicy") == "Always"
+    is_ending = "deletionTimestamp" in pod["metadata"] or (has_exited and not restarts)
+    return status.get("phase") == "Running" and has_sandbox != "False" and not is_ending
 
 
 def addresses_of(pod: Object) -> list[PodAddress]:

@@ -55,6 +55,15 @@ def test_pods_that_start_or_end_are_ignored(item: Object) -> None:
     assert [] == uses_of_pod(item)
 
 
+def test_a_pod_in_a_crash_loop_keeps_its_address() -> None:
+    """Its sandbox stays while its containers restart, so the page for its duplicate IP must stay too."""
+    conditions = [{"type": "PodReadyToStartContainers", "status": "True"}]
+    item = pod(status={"containerStatuses": [{"state": {"terminated": {}}}], "conditions": conditions})
+    item["spec"]["restartPolicy"] = "Always"
+
+    assert len(uses_of_pod(item)) == 1
+
+
 def test_the_pods_of_a_migrating_vm_are_one_user() -> None:
     """The source and target pods of a migrating VM count as one user, and other pods as separate users."""
     about = {"annotations": {"kubevirt.io/domain": "db"}}

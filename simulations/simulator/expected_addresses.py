@@ -16,7 +16,7 @@ IMBALANCE_MAX = 16
 """
 The greatest factor by which a daemon's addresses can fall short of an even share.
 
-Shares are uneven because a new daemon gets half of the largest aligned block that another daemon has free.
+Shares are uneven because a new daemon gets at most the largest aligned block that another daemon has free.
 """
 
 

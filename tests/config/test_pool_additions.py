@@ -71,6 +71,16 @@ def test_a_new_range_leaves_the_others_unchanged(
     assert not freed_addresses(before, after)
 
 
+def test_adding_a_range_again_applies_its_options() -> None:
+    """An operator who forgot an option can repeat the command with it."""
+    before = apply_patch(
+        parse_pool({"name": "p", "ranges": ["10.1.0.0/24"]}), {"add_ranges": ["10.2.0.0/24"]}
+    )
+    after = apply_patch(before, {"add_ranges": ["10.2.0.0/24"], "gateway": ["10.2.0.254"]})
+
+    assert pool_table(after)["ranges"] == ["10.1.0.0/24", {"range": "10.2.0.0/24", "gateway": "10.2.0.254"}]
+
+
 def test_exclusions_and_reservations_are_appended() -> None:
     """Each new value goes to the range that contains it, and the earlier values stay."""
     ranges = ["10.1.0.0/24", "10.2.0.0/24"]
@@ -91,6 +101,7 @@ def test_exclusions_and_reservations_are_appended() -> None:
         ({"add_exclude": ["10.3.0.7"]}, "10.3.0.7 is not in a range of the pool"),
         ({"add_ranges": ["10.2.0.0/33"]}, "add_ranges: "),
         ({"add_ranges": ["10.2.0.10-10.2.0.20"]}, "Specify that of 10.2.0.10-10.2.0.20 with --gateway"),
+        ({"add_ranges": ["10.1.0.0/25"], "vlan": 7}, "is part of a larger range"),
         ({"add_reserve": 7}, "add_reserve: "),
         ({"add_ranges": ["10.1.0.0/23"]}, "--add-range 10.1.1.0/24"),
     ],

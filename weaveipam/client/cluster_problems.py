@@ -262,9 +262,10 @@ def _full_pools(
             continue
         cause = f"Pool {name} has no free IPv{pool['family']} address: {pool['used']} in use"
         remedy = (
-            "Add a range to the pool's definition in your Helm values, configuration file or WeavePool, or "
-            f"run `weaveipam pool change {name} --add-range CIDR`. For pods on Kubernetes, kube-proxy's "
-            "clusterCIDR must contain the new range first. For a Multus network, widen the range in its NAD."
+            "Add a range to the pool's definition in your Helm values, configuration file or WeavePool. If "
+            f"it has none there, run `weaveipam pool change {name} --add-range CIDR`. For pods on "
+            "Kubernetes, kube-proxy's clusterCIDR must contain the new range first. For a Multus network, "
+            "widen the range in its NAD."
         )
         if pool["unreachable"]:
             cause += f", and {pool['unreachable']} belong to unreachable members"

@@ -45,10 +45,10 @@ def split_additions(settings: _Values) -> tuple[dict[str, Any], dict[str, Any]]:
 
 def with_additions(pool: Pool, table: _Values, additions: _Values) -> dict[str, Any]:
     """
-    Returns a pool's table with the additions. A range that the pool already contains is skipped.
+    Returns a pool's table with the additions. A range that the pool already has gets the patch's options.
 
     Raises:
-        ValueError: a value is not a range, or a new range overlaps a part of the pool.
+        ValueError: a value is not a range, or a new range overlaps another range of the pool.
     """
     problems: list[str] = []
     reader = Table({key: additions[key] for key in ADDITIONS if key in additions}, ADDITIONS, problems)
@@ -59,12 +59,18 @@ def with_additions(pool: Pool, table: _Values, additions: _Values) -> dict[str, 
     # `parse_pool` appends these pool-level lists to those of the ranges that contain the addresses.
     lists = {key: value for key in ("exclude", "reserve") if (value := own.pop(key, None))}
     lists |= {ADDITIONS[key]: [text for text, _, _ in added[key]] for key in ADDITIONS if added[key]}
-    entries = [
-        {**_inherited(pool, family, addresses), **own, "range": text}
-        for text, family, addresses in dict.fromkeys(added["add_ranges"])
-        if _is_new(pool, family, addresses)
-    ]
-    return {**table, **lists, "ranges": [*range_tables(table["ranges"]), *map(_without_reset, entries)]}
+    entries = {parse_range(entry["range"]): entry for entry in range_tables(table["ranges"])}
+    for text, family, addresses in added["add_ranges"]:
+        if (family, addresses) in entries:
+            entries[family, addresses] = _without_reset({**entries[family, addresses], **own})
+        elif _is_new(pool, family, addresses):
+            inherited = _inherited(pool, family, addresses)
+            entries[family, addresses] = _without_reset({**inherited, **own, "range": text})
+        elif own:
+            raise ValueError(
+                f"add_ranges: {text} is part of a larger range, so it cannot have its own settings"
+            )
+    return {**table, **lists, "ranges": [*entries.values()]}
 
 
 def require_gateways(before: Pool, after: Pool, additions: _Values) -> None:

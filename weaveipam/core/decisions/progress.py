@@ -188,8 +188,9 @@ def describe_change_in_use(change: Change | None, uses: Mapping[Peer, Iterable[A
     options = " ".join(f"--add-range {text}" for text in added[:NAMED_MAX])
     return (
         f"the change would remove {listed(removed)}, which is {in_use(uses)}. To keep the existing ranges, "
-        f"use --add-range instead of --range, as in `weaveipam pool change {change.name} {options}`. To move "
-        f"the pool, do that first, and then repeat this change with {drain}"
+        f"use --add-range instead of --range, as in `weaveipam pool change {change.name} {options}`, and "
+        f"repeat the new range's options, such as --gateway. To move the pool, do that first, and then "
+        f"repeat this change with {drain}"
     )
 
 

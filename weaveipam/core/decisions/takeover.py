@@ -5,8 +5,8 @@ Assigns the addresses of removed members to the remaining members, as part of a 
 - All addresses of a sticky name or a durable allocation go to one member (the *heir*), which keeps them
   allocated.
 - If both apply to an address, but for different keys, the heir gets it; see `assign_contested`.
-- `ring.changes.take_over` distributes all other addresses. Small ranges go to the owner of an adjacent range,
-  and members that own few addresses are preferred.
+- `ring.changes.take_over` distributes all other addresses. A small range goes to the owner of the closest
+  range, and a large one is divided among the members that own the fewest addresses.
 
 The result consists of *statements*: entries of the ring (the ownership map) that each assign a range to an
 owner. Their *generation*, the major part of their version, is the decision's number, so they supersede all

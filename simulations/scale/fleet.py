@@ -248,7 +248,8 @@ class Fleet:
         (pool_range,) = self._genesis.pools[0].ranges
         whole, count = pool_range.range, len(self._identities)
         foreign_count = max(0, self.shape.runs_count - count)
-        size = whole.size // 2 // count
+        # A power of two, because the nodes would otherwise spend minutes on aligning their boundaries.
+        size = whole.size // 2 >> (count - 1).bit_length()
         for number, identity in enumerate(self._identities):
             start = whole.start + number * size
             self._numbers[identity.name] = number

@@ -124,7 +124,8 @@ def duplicate_addresses(stage: Stage) -> None:
         stage.administer(partial(run_pod, name=name, node="other", address=address))
     found = stage.expect("duplicate-ip", "unallocated-ip")
     assert "10.32.0.9 for pod default/one on other, pod default/two on other." in found["duplicate-ip"]
-    assert ": 10.32.0.11 of pod default/lost on other. Recreate" in found["unallocated-ip"]
+    assert ": 10.32.0.11 of pod default/lost on other. " in found["unallocated-ip"]
+    assert "Recreate these pods" in found["unallocated-ip"]
     stage.expect(everywhere=False)
     stage.run("kubectl delete pod two lost")
     stage.expect()

@@ -195,6 +195,7 @@ async def test_a_revoked_permission_is_not_a_pod_without_annotations(any_kubecon
         await admin.create(PODS, pod("earlier"), "default")
         async with following(own, []) as directory:
             await async_wait_until(directory.pods)
+            await admin.delete(PODS, "earlier", "default")
             assert not isinstance(await directory.find("default", "web", "1"), TimedOutLookup)
             await admin.delete(Kind("clusterrolebindings", "rbac.authorization.k8s.io"), ACCOUNT)
 

@@ -85,7 +85,10 @@ def test_lost_pushes_are_repaired(five: Cluster) -> None:
     """If every push is lost, pings show the difference, and soon all nodes know the same."""
     five.drop = says(Ownership)
     move_space(five)
-    five.run(3)
+    # Stop at the first agreement, because defragmentation soon makes new differences.
+    deadline = five.now + 3
+    while len(fingerprints(five)) > 1 and five.now < deadline:
+        five.run(0.1)
 
     assert len(fingerprints(five)) == 1
     assert len({five.ring(name, V4) for name in NAMES}) == 1

@@ -259,7 +259,7 @@ DEFECTS = (
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
         Mutation(WaitingClients.of_response, "(owner, request) in waiting.asked", "True"),
         caught_by="keys",
-        seed=52,
+        seed=12,
         nodes=3,
         minutes=0.1,
         faults=("late",),

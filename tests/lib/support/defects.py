@@ -453,7 +453,7 @@ DEFECTS = (
         "A statement of the present owner counts whatever its token: an old packet takes a change back.",
         Mutation(_wins, "new[2:] > old[2:]", "new[2:] > old[2:] or new.author == old.owner"),
         caught_by="ownership convergence uniqueness",
-        seed=17,
+        seed=2,
     ),
     defect(
         "merge-prefers-older",
@@ -727,7 +727,7 @@ DEFECTS = (
         "A daemon that joined late refills only when it runs low, so it cannot fill its node on its own.",
         Mutation(Headroom.is_lacking, "self.applies_to(pool_slice)", "False"),
         caught_by="headroom",
-        seed=1,
+        seed=6,
         scenario="grown-cluster",
         nodes=8,
     ),

@@ -40,3 +40,17 @@ def test_a_deleted_object_is_created_again_with_a_note() -> None:
     assert (True, False) == tuple(
         "spec.disabled" in pending_deletion_message(each, "1 is in use") for each in (new, disabled)
     )
+
+
+def test_argo_cd_does_not_track_the_replacement() -> None:
+    """The replacement lacks Argo CD's annotation and label, so Argo CD applies a revert."""
+    about = {
+        "name": "vms",
+        "labels": {"app.kubernetes.io/instance": "network", "team": "net"},
+        "annotations": {"argocd.argoproj.io/tracking-id": "network:weaveipam.io/WeavePool:/vms"},
+    }
+
+    new = build_replacement({"metadata": about, "spec": {"ranges": ["10.0.0.0/24"]}})["metadata"]
+
+    assert {"team": "net"} == new["labels"]
+    assert "argocd" not in str(new["annotations"])

@@ -37,6 +37,8 @@ An annotation that shows that the controller set `WHEN_UNUSED`.
 In that case, reapplying the WeavePool cancels the deletion.
 """
 _LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+_ARGO_TRACKING = frozenset({"argocd.argoproj.io/tracking-id", "app.kubernetes.io/instance"})
+"""The annotation and the label by which Argo CD recognizes the objects that it has applied."""
 
 
 class PoolDeletions:
@@ -135,7 +137,10 @@ def is_reapplied(item: Object) -> bool:
 def build_replacement(item: Object) -> Object:
     """Returns the replacement for a deleted WeavePool whose pool is still in use."""
     metadata = item["metadata"]
-    annotations = {**(metadata.get("annotations") or {}), WHEN_UNUSED: "true", RECREATED: "true"}
+    # Argo CD would prune a tracked replacement again, and would see nothing to apply after a revert.
+    labels = _without_tracking(metadata.get("labels") or {})
+    annotations = _without_tracking(metadata.get("annotations") or {})
+    annotations |= {WHEN_UNUSED: "true", RECREATED: "true"}
     # A client-side apply removes the fields that are in the last-applied annotation but not in the manifest.
     # Listing the two annotations there lets `kubectl apply` cancel the deletion.
     marks = {"annotations": {WHEN_UNUSED: "true", RECREATED: "true"}}
@@ -143,9 +148,13 @@ def build_replacement(item: Object) -> Object:
     return {
         "apiVersion": POOLS.api_version,
         "kind": POOLS.name,
-        "metadata": {"name": metadata["name"], "labels": metadata.get("labels"), "annotations": annotations},
+        "metadata": {"name": metadata["name"], "labels": labels, "annotations": annotations},
         "spec": item["spec"],
     }
+
+
+def _without_tracking(entries: dict[str, str]) -> dict[str, str]:
+    return {key: value for key, value in entries.items() if key not in _ARGO_TRACKING}
 
 
 def pending_deletion_message(item: Object, obstacle: str) -> str:

@@ -202,6 +202,8 @@ metadata:
   namespace: kube-system
   annotations:
     kustomize.toolkit.fluxcd.io/ssa: Merge  # otherwise Flux reverts changes made with kubectl
+    kustomize.toolkit.fluxcd.io/prune: disabled
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     app.kubernetes.io/name: weaveipam-controller
 ---
@@ -224,6 +226,7 @@ spec:
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
       labels:
         app.kubernetes.io/name: weaveipam-controller
+        weaveipam.io/install-mode: pod-network  # contradicts the selector of an add-on
     spec:
       serviceAccountName: weaveipam-controller
       # The controller must work without a pod network, and uses the daemon on its node.

@@ -38,6 +38,8 @@ STANDARD_LABELS = {
     "helm.sh/chart",
     *(f"app.kubernetes.io/{key}" for key in ("instance", "version", "managed-by")),
 }
+SYNC_OPTIONS = "argocd.argoproj.io/sync-options"
+CLIENT_SIDE = (SYNC_OPTIONS, "ServerSideApply=false")
 COMPONENTS = {
     str(file.parent.relative_to(DEPLOY))
     for file in DEPLOY.rglob("kustomization.yaml")
@@ -152,13 +154,12 @@ def comparable(value: Any, key: str = "") -> Any:
         return sorted(items, key=lambda item: item["name"]) if is_set else items
     if not isinstance(value, dict):
         return value
-    added = {"checksum/config", "helm.sh/resource-policy", "argocd.argoproj.io/sync-options"}
-    added |= {"kustomize.toolkit.fluxcd.io/prune", *STANDARD_LABELS}
+    added = {"checksum/config", "checksum/manifest", "helm.sh/resource-policy", *STANDARD_LABELS}
     fields = {name: comparable(field, name) for name, field in value.items() if name not in added}
     return {
         name: field
         for name, field in fields.items()
-        if (name, field) not in (("annotations", {}), ("labels", {}))
+        if (name, field) not in (("annotations", {}), ("labels", {}), CLIENT_SIDE)
     }
 
 
@@ -178,10 +179,19 @@ def containers(objects: Objects) -> dict[str, dict[str, Any]]:
     }
 
 
+def annotated(objects: Objects, name: str, value: str) -> set[tuple[str, str]]:
+    """The objects whose annotation has this value."""
+    return {
+        key for key, item in objects.items() if item["metadata"].get("annotations", {}).get(name) == value
+    }
+
+
 def kept(objects: Objects) -> set[tuple[str, str]]:
-    """The objects that Helm does not delete."""
-    annotations = {key: item["metadata"].get("annotations", {}) for key, item in objects.items()}
-    return {key for key in objects if annotations[key].get("helm.sh/resource-policy") == "keep"}
+    """The objects that Helm does not delete. Flux and Argo CD must keep the same ones."""
+    by_helm = annotated(objects, "helm.sh/resource-policy", "keep")
+    assert by_helm == annotated(objects, "kustomize.toolkit.fluxcd.io/prune", "disabled")
+    assert by_helm == annotated(objects, SYNC_OPTIONS, "Prune=false,Delete=false")
+    return by_helm
 
 
 def test_the_copies_of_the_manifests_are_up_to_date() -> None:
@@ -235,6 +245,33 @@ def test_cleaning_leaves_only_the_cleaner_and_what_describes_the_data(tmp_path: 
     assert (len(STATE), definitions | state, definitions) == (len(state), kept(before), kept(cleaning))
     others = {key: item for key, item in cleaning.items() if key not in definitions | state}
     assert kustomize(["kubernetes/uninstall"], tmp_path) == comparable(others)
+
+
+@pytest.mark.parametrize("options", ["", SERVICES_ONLY, f"{MANAGEMENT},claims.metal3=true"])
+def test_argo_cd_syncs_a_release_when_it_adopts_it(options: str) -> None:
+    """In each mode, some object lacks the label from which Argo CD concludes that it has synced before."""
+    assert {"ServiceAccount"} == {
+        kind
+        for (kind, _), item in template(options).items()
+        if "app.kubernetes.io/instance" not in item["metadata"]["labels"]
+    }
+
+
+def test_argo_cd_notices_a_removed_value_and_applies_it_client_side() -> None:
+    """A removal also changes a field, which a server-side diff shows. The user's own sync options stay."""
+    settings = "--set=services.settings.without-class=ignore,daemonSet.podLabels.team=net"
+    before, after = (
+        template(f"--set=services.enabled=true {settings}"),
+        template("--set=services.enabled=true"),
+    )
+
+    changed = {key for key in after if before[key] != after[key]}
+    assert {("ConfigMap", "weaveipam-services"), ("DaemonSet", "weaveipam")} == changed
+    assert changed <= annotated(after, *CLIENT_SIDE)
+    for key in changed:
+        assert before[key]["metadata"]["annotations"] != after[key]["metadata"]["annotations"]
+    own = template(f'--set-json=daemonSet.annotations={{{json.dumps(SYNC_OPTIONS)}:"Prune=false"}}')
+    assert {("DaemonSet", "weaveipam")} == annotated(own, SYNC_OPTIONS, "Prune=false")
 
 
 @pytest.mark.essential("chart")
@@ -459,7 +496,8 @@ def test_each_workload_has_the_usual_values(part: str, tmp_path: Path) -> None:
     pod, old = pods(objects)[key[1]], before["template"]["spec"]
     spec, main = pod["spec"], pod["spec"]["containers"][0]
 
-    assert all(item["metadata"]["labels"].keys() >= STANDARD_LABELS for item in objects.values())
+    labelled = [item for item in objects.values() if item["kind"] != "ServiceAccount"]
+    assert all(item["metadata"]["labels"].keys() >= STANDARD_LABELS for item in labelled)
     assert all(objects[key]["metadata"][name][name] == "true" for name in ("labels", "annotations"))
     assert {"matchLabels": {"app.kubernetes.io/name": key[1]}} == objects[key]["spec"]["selector"]
     assert before["template"]["metadata"]["labels"] | {"team": "007"} == pod["metadata"]["labels"]

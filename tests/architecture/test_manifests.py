@@ -205,7 +205,7 @@ def test_upgrades_keep_the_selector() -> None:
     spec = base()["DaemonSet", "weaveipam"]["spec"]
 
     assert spec["selector"] == {"matchLabels": LABELS}
-    assert spec["template"]["metadata"]["labels"] == LABELS
+    assert spec["template"]["metadata"]["labels"] == LABELS | {"weaveipam.io/install-mode": "pod-network"}
     assert base()["Service", "weaveipam-peers"]["spec"]["selector"] == LABELS
 
 

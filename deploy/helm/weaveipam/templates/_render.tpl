@@ -41,7 +41,13 @@ Prints the objects of some files.
   {{- else if has $about.name (list "weaveipam-gossip" "weaveipam-cluster" "weaveipam-nodes") }}
     {{- /* These objects describe the data on the nodes, so they are kept as long as that data. */}}
     {{- $wanted = .on }}
-    {{- if not $cleaning }}{{ include "weaveipam.keep" .object }}{{ end }}
+    {{- if $cleaning }}
+      {{- range list "kustomize.toolkit.fluxcd.io/prune" "argocd.argoproj.io/sync-options" }}
+        {{- $_ := unset $about.annotations . }}
+      {{- end }}
+    {{- else }}
+      {{- include "weaveipam.keep" .object }}
+    {{- end }}
   {{- else if has $about.name (list "weaveipam-events" "weaveipam-controller-events") }}
     {{- /* kubectl cannot prune a set with a second namespace. The ClusterRoles grant the same. */}}
     {{- $wanted = false }}
@@ -54,6 +60,7 @@ Prints the objects of some files.
     {{- if has .object.kind (list "DaemonSet" "Deployment") }}
       {{- include "weaveipam.workload" . }}
     {{- end }}
+    {{- include "weaveipam.prepareForArgo" .object }}
     {{- include "weaveipam.checkAdoption" . }}
     {{- print "\n---\n" (toYaml .object) "\n" }}
   {{- end }}
@@ -89,11 +96,9 @@ A CRD stays in the release after its feature is disabled, so that upgrades still
   {{- end }}
 {{- end }}
 
-{{/* Prevents Helm, Flux and Argo CD from deleting an object. */}}
+{{/* Prevents Helm from deleting an object. Its manifest has the annotations for Flux and Argo CD. */}}
 {{- define "weaveipam.keep" }}
-  {{- $annotations := dict "helm.sh/resource-policy" "keep" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}
-  {{- $_ := set $annotations "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" }}
-  {{- include "weaveipam.merge" (list .metadata (dict "annotations" $annotations)) }}
+  {{- $_ := set .metadata.annotations "helm.sh/resource-policy" "keep" }}
 {{- end }}
 
 {{- define "weaveipam.labels" }}

@@ -135,7 +135,16 @@ the tag with which the chart was packaged is always right.
   {{- if and $owner (ne $owner (print $.Release.Namespace "/" $.Release.Name)) }}
     {{- fail (print
       "a cluster can have one weaveipam, and this one has the release " (base $owner)
-      ". Change it with: helm upgrade " (base $owner) " --namespace " (dir $owner)) }}
+      ". Change it with: helm upgrade " (base $owner) " --namespace " (dir $owner)
+      ". In a HelmRelease, set releaseName: " (base $owner) " and targetNamespace: " (dir $owner)) }}
+  {{- end }}
+  {{- /* Flux and `--atomic` undo a failed install by uninstalling, which would stop the running pods. */}}
+  {{- if and $owner $.Release.IsInstall (not .metadata.deletionTimestamp) }}
+    {{- fail (print
+      "the release " (base $owner) " is already running, but Helm did not find its history. "
+      "In a HelmRelease, set storageNamespace: " (dir $owner) ". If the history is lost, run\n"
+      "  kubectl -n kube-system annotate deployment weaveipam-controller meta.helm.sh/release-name-\n"
+      "and run helm install with --take-ownership, but without --atomic or --rollback-on-failure") }}
   {{- end }}
   {{- $installed := include "weaveipam.installedMode" .spec.template.spec }}
   {{- if ne $installed $mode }}

@@ -12,6 +12,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: inclusterippools.ipam.cluster.x-k8s.io
+  annotations:
+    kustomize.toolkit.fluxcd.io/prune: disabled
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     app.kubernetes.io/name: weaveipam-cluster-api
     cluster.x-k8s.io/provider: ipam-in-cluster
@@ -195,6 +198,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: globalinclusterippools.ipam.cluster.x-k8s.io
+  annotations:
+    kustomize.toolkit.fluxcd.io/prune: disabled
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     app.kubernetes.io/name: weaveipam-cluster-api
     cluster.x-k8s.io/provider: ipam-in-cluster
@@ -378,6 +384,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: inclusterprefixpools.ipam.cluster.x-k8s.io
+  annotations:
+    kustomize.toolkit.fluxcd.io/prune: disabled
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     app.kubernetes.io/name: weaveipam-cluster-api
     cluster.x-k8s.io/provider: ipam-in-cluster
@@ -547,6 +556,9 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: globalinclusterprefixpools.ipam.cluster.x-k8s.io
+  annotations:
+    kustomize.toolkit.fluxcd.io/prune: disabled
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
   labels:
     app.kubernetes.io/name: weaveipam-cluster-api
     cluster.x-k8s.io/provider: ipam-in-cluster

@@ -19,6 +19,8 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: weaveipam
+        # Contradicts the selector of an add-on, so the API server rejects an apply that would replace one.
+        weaveipam.io/install-mode: pod-network
       annotations:
         # The daemon must outlive the node's other pods, to hand over their addresses and its vote.
         cluster-autoscaler.kubernetes.io/enable-ds-eviction: "false"

@@ -67,6 +67,7 @@ spec:
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
       labels:
         app.kubernetes.io/name: weaveipam-controller
+        weaveipam.io/install-mode: controller-only  # contradicts the selector of an add-on
     spec:
       serviceAccountName: weaveipam-controller
       # No priority class, because GKE allows critical ones only in kube-system, and this pod can run

@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Shell, sections
-from support.releases import PREVIOUS, check_out
+from support.releases import PREVIOUS, RELEASE_0_9, check_out
 from weaveipam import __version__
 
 pytestmark = [needs_helm, pytest.mark.slow]
@@ -203,16 +204,68 @@ def test_the_values_of_the_previous_chart_can_be_reused(user: Administrator) -> 
 def test_a_pipeline_prunes_and_keeps_the_data(user: Administrator) -> None:
     """A pipeline prunes the objects of a disabled feature, but keeps the encryption key and the cluster."""
     user.run("echo 'services: {enabled: true}' > values.yaml")
-    user.follow("Argo CD and Flux")
+    user.follow("Deploy from a CI pipeline")
     user.write(WRITTEN)
     before = user.contents(*WRITTEN)
     assert "configmap/weaveipam-services" in user.left()
 
     user.run("echo 'services:' > values.yaml")
-    user.follow("Argo CD and Flux")
+    user.follow("Deploy from a CI pipeline")
 
     assert "configmap/weaveipam-services" not in user.left()
     assert before == user.contents(*WRITTEN)
+
+
+def test_an_install_cannot_replace_a_running_release(user: Administrator) -> None:
+    """An install that does not find the history of the running release fails, until the user adopts it."""
+    user.run(INSTALL)
+    before = user.contents(*WORKLOADS)
+    # This is what Flux does if it looks for the history in another namespace.
+    blind = f"HELM_DRIVER=configmap {INSTALL} --take-ownership"
+
+    refusal = user.run(f"{blind} --rollback-on-failure --timeout=1s", fails=True)
+
+    assert "set storageNamespace: kube-system" in refusal
+    user.run(next(line for line in refusal.splitlines() if "kubectl" in line))
+    user.run(blind)
+    assert before == user.contents(*WORKLOADS)
+
+
+def test_an_upgrade_with_the_settings_for_flux_removes_values(user: Administrator) -> None:
+    """The HelmRelease finds a release that Helm has installed, and removes values that others also own."""
+    user.run("echo 'services: {enabled: true, settings: {without-class: ignore}}' > values.yaml")
+    user.follow("Set up GitOps")
+    settings = "configmap/weaveipam-services"
+    # Helm's CLI has only one field manager, so kubectl becomes the other owner.
+    user.run("helm get manifest weaveipam -n kube-system > manifest.yaml")
+    user.run("kubectl apply --server-side --force-conflicts -f manifest.yaml")
+    assert {"without-class": "ignore"} == user.get(settings)["data"]
+    _, release = yaml.safe_load_all((user.checkout / "deploy" / "gitops" / "flux.yaml").read_text())
+    spec = release["spec"]
+    server_side = {"disabled": "false", "enabled": "true", "auto": "auto"}[spec["upgrade"]["serverSideApply"]]
+    # No pod ever becomes ready here, as on a node that is down.
+    wait = "" if spec["upgrade"]["disableWait"] else "--wait --timeout=1s"
+
+    user.run(
+        f"helm upgrade {spec['releaseName']} {spec['chart']['spec']['chart']} -n {spec['storageNamespace']} "
+        f"--server-side={server_side} {wait} --set services.enabled=true"
+    )
+
+    assert "data" not in user.get(settings)
+
+
+def test_an_upgrade_from_0_9_can_be_undone(user: Administrator) -> None:
+    """The workloads accept the labels of this chart and then those of 0.9.0 again, and the data stays."""
+    check_out(RELEASE_0_9, user.checkout / "previous", "deploy")
+    user.run(f"cd previous; {INSTALL}")
+    user.write(WRITTEN)
+    before = user.contents(*WRITTEN, *WORKLOADS)
+
+    user.follow("Upgrade")
+    assert before != user.contents(*WRITTEN, *WORKLOADS)
+    user.run(f"cd previous; {UPGRADE}")
+
+    assert before == user.contents(*WRITTEN, *WORKLOADS)
 
 
 def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -> None:
@@ -321,6 +374,19 @@ def test_an_add_on_can_change_its_features_but_not_its_mode(user: Administrator)
     assert "from add-on to controller-only" in user.run(only_claims, fails=True)
     user.run("helm get manifest weaveipam -n kube-system | kubectl apply -f -")
     assert "immutable" in user.run("kubectl apply -k deploy/kubernetes", fails=True)
+    assert before == user.contents(*WORKLOADS)
+
+
+@pytest.mark.parametrize("values", ["", f"{CLAIMS},podNetwork.enabled=false"], ids=["none", "only claims"])
+def test_a_first_apply_cannot_change_the_mode_of_an_add_on(user: Administrator, values: str) -> None:
+    """The workloads are rejected although the apply, like Argo CD's first one, keeps their selectors."""
+    user.run(f"{INSTALL} {ADD_ON}")
+    before = user.contents(*WORKLOADS)
+
+    render = f"helm template weaveipam {CHART} -n kube-system {values}"
+    refusal = user.run(f"{render} | kubectl apply -f -", fails=True)
+
+    assert "`selector` does not match template `labels`" in refusal
     assert before == user.contents(*WORKLOADS)
 
 

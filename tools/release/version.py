@@ -22,6 +22,7 @@ _FILES = ("README.md", "CONTRIBUTING.md", "docs/**/*.md", "deploy/**/*")
 _BEFORE_THE_VERSION = (
     r"\bweaveipam[:/-]v?",  # an image, a clusterctl provider or its directory, or a release artifact
     r"\bnewName: weaveipam\n +newTag: ",  # a kustomization
+    r"\b(?:ref: \{tag|targetRevision): v",  # the git tag in a source of Flux or Argo CD
     r"\(ready\), version ",  # sample output of `status`
     r'^(?:version|appVersion): "?',  # the chart
 )

@@ -163,7 +163,7 @@ def test_a_release_is_installed_changed_and_removed(user: User) -> None:
 
 def sync(user: User, values: dict[str, Any]) -> None:
     """Applies values with the commands of the page. As Argo CD does, it leaves out Leases."""
-    render, apply = sections()["Argo CD and Flux"][0].split("\n", 1)
+    render, apply = sections()["Deploy from a CI pipeline"][0].split("\n", 1)
     image = {"image": {"repository": "registry.example.org/weaveipam"}}
     (user.checkout / "values.yaml").write_text(yaml.safe_dump(image | values))
     user.run(render)

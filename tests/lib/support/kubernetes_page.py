@@ -25,7 +25,8 @@ PAGES = (ROOT / "docs" / "kubernetes.md", *sorted((ROOT / "docs" / "kubernetes")
 HELM_SECTIONS = (
     "Install",
     "Install beside another pod network",
-    "Argo CD and Flux",
+    "Set up GitOps",
+    "Deploy from a CI pipeline",
     "Choose addresses and settings",
     "Upgrade",
     "From kubectl to Helm",

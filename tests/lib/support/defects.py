@@ -699,6 +699,7 @@ DEFECTS = (
         "heir-guesses-origin",
         "An heir that has missed several removals takes a key's node from its outdated ring.",
         Mutation(former_holders, "by_decision.get(taken.token.generation, removed)", "removed"),
+        Mutation(orphaned_allocations, "len({peer.name for peer in removed}) > 1", "False"),
         caught_by="records",
         seed=1,
         scenario="records-heir-rolled-back",

@@ -56,6 +56,16 @@ def test_everything_is_removed(host: Path) -> None:
     assert second.stdout == ""
 
 
+def test_the_directories_of_k3s_are_cleaned(host: Path) -> None:
+    """A migration from K3s's Flannel leaves a conflist that would stop all pods once Flannel returns."""
+    k3s = host / "var/lib/rancher/k3s"
+    places = [f"--bin-dir={k3s}/data/cni", f"--conf-dir={k3s}/agent/etc/cni/net.d"]
+    assert weaveipam("cni", "install", *places).returncode == 0
+
+    assert weaveipam("uninstall", "--root", host).returncode == 0
+    assert files(host) == {"opt/cni/bin/other"}
+
+
 def test_other_directories_can_be_named(host: Path) -> None:
     """`--bin-dir` and `--conf-dir` specify paths on the host, and must be used together."""
     (host / "opt/cni/bin").rename(host / "programs")

@@ -22,8 +22,9 @@ CNI_DIRECTORIES = (
     ("opt/cni/bin", "etc/cni/net.d"),
     ("var/lib/cni/bin", "run/multus/cni/net.d"),
     ("var/snap/microk8s/current/opt/cni/bin", "var/snap/microk8s/current/args/cni-network"),
+    ("var/lib/rancher/k3s/data/cni", "var/lib/rancher/k3s/agent/etc/cni/net.d"),
 )
-"""Pairs of CNI plugin and configuration directories: the default, OpenShift's and MicroK8s's."""
+"""Pairs of CNI plugin and configuration directories: the default, OpenShift's, MicroK8s's and K3s's."""
 DATA_DIR = Path("/var/lib/weaveipam")
 """The daemon's default data directory."""
 NAMES_SHOWN_MAX = 5

@@ -278,6 +278,25 @@ def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -
     assert "no-cert-reissue" in notes
 
 
+def test_k3s_keeps_its_enforcer_but_not_its_flannel(user: Administrator) -> None:
+    """The chart rejects a second pod network or policy controller beside those that K3s runs."""
+    install = f"{INSTALL} --dry-run=server --set distribution=k3s"
+    annotate = "kubectl annotate node k3s --overwrite k3s.io/node-args="
+    user.run(
+        """echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "k3s"}}' | kubectl create -f -"""
+    )
+    try:
+        user.run(f"""{annotate}'["server"]'""")
+        assert "K3s still runs Flannel on k3s" in user.run(install, fails=True)
+        user.run(f"{install},podNetwork.migration=true --set 'podNetwork.ranges={{10.41.0.0/16}}'")
+        user.run(f"""{annotate}'["server","--flannel-backend","none"]'""")
+        assert "K3s already enforces" in user.run(f"{install},networkPolicy.enabled=true", fails=True)
+        user.run(f"""{annotate}'["server","--flannel-backend","none","--disable-network-policy","true"]'""")
+        user.run(f"{install},networkPolicy.enabled=true")
+    finally:
+        user.run("kubectl delete node k3s")
+
+
 def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
     """A pool in the values is `local` by default, and the notes omit MicroK8s's restarts for `layer2`."""
     command = (

@@ -1,4 +1,4 @@
-# For K3s. Start its servers with `--flannel-backend=none --disable-network-policy`.
+# For K3s. Start its servers with `--flannel-backend=none`.
 # The pool uses K3s's default pod CIDR.
 resources:
   - ../../kubernetes

@@ -421,7 +421,8 @@ def _describe_hiding_route(route: Route, path: PathToAddress) -> str:
         return _describe_foreign_table(path, route.table, route.prefix)
     return (
         f"on {path.member} {_describe_outcome(path)}, because another program's route to {route.prefix} "
-        "comes before ours. Stop that program, and delete each such route: "
+        "comes before ours. If that program is a pod network that you use, such as Flannel, its pods need "
+        "the route, so give weaveipam another range. Otherwise stop the program, and delete each such route: "
         f"{_IP[path.prefix.version]} route del {route.prefix} proto {route.protocol}"
     )
 

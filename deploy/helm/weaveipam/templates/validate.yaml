@@ -175,14 +175,7 @@ the tag with which the chart was packaged is always right.
       "Weave Net runs in this cluster, and uses the ports 6781 to 6784. "
       "Add --set ports.gossip=7783,ports.http=7784") }}
   {{- end }}
-  {{- $sameRange := and (eq $values.distribution "microk8s") (not (or $network.ranges $network.config)) }}
-  {{- if and
-    $values.enabled $network.enabled $sameRange (lookup "apps/v1" "DaemonSet" "kube-system" "calico-node")
-  }}
-    {{- fail (print
-      "Calico still runs, and would allocate the same addresses as weaveipam. "
-      "Remove it as the manual says for MicroK8s, or choose other addresses in podNetwork.ranges") }}
-  {{- end }}
+  {{- if and $values.enabled $network.enabled }}{{ include "weaveipam.checkBundledNetwork" $ }}{{ end }}
   {{- range and $values.enabled $network.enabled | ternary (list "kube-system" "calico-system") list }}
     {{- with lookup "apps/v1" "DaemonSet" . "calico-node" }}
       {{- $env := dict }}
@@ -195,4 +188,7 @@ the tag with which the chart was packaged is always right.
       {{- end }}
     {{- end }}
   {{- end }}
+{{- end }}
+{{- if and $values.enabled $values.networkPolicy.enabled }}
+  {{- include "weaveipam.checkBundledEnforcer" . }}
 {{- end }}

@@ -15,12 +15,11 @@ from support.plugin_user import plugin_user
 from weaveipam.controller.services.other_controllers import (
     CONTEST_EXPIRY_S,
     MAX_BACKOFF_S,
-    REASON,
     Contests,
     Verdict,
 )
 from weaveipam.controller.services.patches import CONDITION
-from weaveipam.controller.services.service import CONTESTED, Service, reduce_service
+from weaveipam.controller.services.service import Service, reduce_service
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.daemon.kubernetes.check import services as check
 from weaveipam.daemon.kubernetes.check.controller import ControllerState
@@ -29,11 +28,13 @@ from weaveipam.kube.client import CONFIG_MAPS, Client, Object
 from weaveipam.kube.client import NODES as NODE_OBJECTS
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import (
+    CONTESTED,
     FOREIGN_STATUS,
     LABEL,
     RECORD,
     SERVICES,
     SETTINGS,
+    TWO_CONTROLLERS,
     Announced,
     text_of,
 )
@@ -97,6 +98,13 @@ def test_a_new_leader_ends_the_condition() -> None:
     assert contests.judge(service, 5.0 + CONTEST_EXPIRY_S) == Verdict()
 
 
+async def findings_in(kubeconfig: Path) -> dict[str, str]:
+    """What `check` reports about Services, by kind."""
+    async with Client(replace(from_kubeconfig([kubeconfig]), namespace="kube-system")) as client:
+        pending, warnings = await check.read_problems(client)
+    return {it.kind: it.detail for it in (*check.findings(ControllerState(), pending, ""), *warnings)}
+
+
 async def write(cluster: ServiceCluster, name: str, ingress: list[Object] | None) -> None:
     """Replaces the addresses of a Service, as another controller does."""
     status = {"loadBalancer": {"ingress": ingress} if ingress else None}
@@ -116,16 +124,22 @@ async def test_beside_k3s(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.served("web", "192.0.2.1")
 
         def pauses(item: Object) -> bool:
-            return bool(condition_of(item, CONDITION)["reason"] == REASON)
+            return bool(condition_of(item, CONDITION)["reason"] == TWO_CONTROLLERS)
 
         item: Object = {}
         while not (item and pauses(item)):
             await write(cluster, "web", NODES)
             item = await cluster.until(SERVICES, "web", lambda it: pauses(it) or len(addresses_of(it)) == 1)
         assert (len(addresses_of(item)), condition_of(item, CONDITION)["status"]) == (len(NODES), "False")
-        assert "--disable=servicelb" in await cluster.event("web", REASON)
+        await cluster.stop()
+        paused = {"loadBalancer": {"ingress": NODES}, "conditions": item["status"]["conditions"]}
+        await cluster.client.patch(SERVICES, "web", {"status": paused}, "k3s", part="status")
+        assert "--disable=servicelb" in (await findings_in(any_kubeconfig))["service-pending"]
+        cluster.start()
+        assert "--disable=servicelb" in await cluster.event("web", TWO_CONTROLLERS)
         item = await cluster.served("web", "192.0.2.1")
         assert "keeps 192.0.2.1 for it" in condition_of(item, CONTESTED)["message"]
+        assert "ServiceLB cannot run beside" in (await findings_in(any_kubeconfig))["service-contested"]
 
         await cluster.stop()
         await write(cluster, "web", NODES)
@@ -163,7 +177,7 @@ async def test_after_another_controller(any_kubeconfig: Path, daemon: Daemon) ->
         await cluster.service("late", {"weaveipam.io/pools": "missing"})
         await cluster.waits("late", "NoPool")
         await write(cluster, "late", NODES)
-        assert "has served this Service first" in await cluster.event("late", REASON)
+        assert "has served this Service first" in await cluster.event("late", TWO_CONTROLLERS)
         assert len(addresses_of(await cluster.waits("late", FOREIGN_STATUS))) == len(NODES)
 
         await write(cluster, "traefik", None)
@@ -183,14 +197,13 @@ async def test_the_status_that_servicelb_left(any_kubeconfig: Path, daemon: Daem
         manual = sections(ROOT / "docs" / "services" / "troubleshooting.md")
         (documented,) = manual["Another controller overwrites the address"]
         command = documented.strip().replace("kube-system", "left")
-        async with Client(replace(from_kubeconfig([any_kubeconfig]), namespace="kube-system")) as client:
-            pending = (await check.read_problems(client)).pending
-        (finding,) = check.findings(ControllerState(), pending, "kube-system")
+        (detail,) = (await findings_in(any_kubeconfig)).values()
 
         assert len(addresses_of(item)) == len(NODES)
         assert command in condition_of(item, CONDITION)["message"]
         assert command in await cluster.event("traefik", "AllocationFailed")
-        assert command in finding.detail
+        assert command in detail
+        assert "has no address from weaveipam" in detail
         await asyncio.to_thread(plugin_user(any_kubeconfig, tmp_path, {"a": daemon}).run, command)
         await cluster.served("traefik", "192.0.2.0")
 

@@ -14,14 +14,13 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from weaveipam.controller.services.catalog import Catalog
-from weaveipam.controller.services.service import CONTESTED, Service, parse_ips
+from weaveipam.controller.services.service import Service, parse_ips
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_classes import how_to_serve
-from weaveipam.kube.service_status import FOREIGN_STATUS
+from weaveipam.kube.service_status import CONTESTED, FOREIGN_STATUS, TWO_CONTROLLERS
 
-REASON = "TwoControllers"
 INITIAL_BACKOFF_S = 2.0
 """The initial backoff between two writes of the addresses, in seconds."""
 MAX_BACKOFF_S = 300.0
@@ -31,6 +30,10 @@ CONTEST_EXPIRY_S = 600.0
 SHOWN_MAX = 3
 """The maximum number of foreign addresses in a message. K3s writes the addresses of all nodes."""
 _ADVICE = "start all K3s servers with --disable=servicelb, or remove MetalLB or kube-vip"
+_KEEP_BOTH = (
+    "K3s's ServiceLB cannot run beside weaveipam. To keep a controller that respects loadBalancerClass, set "
+    "`without-class: ignore` in the ConfigMap weaveipam-services"
+)
 
 
 class Verdict(NamedTuple):
@@ -122,7 +125,7 @@ def served_by_other_event(service: Service) -> Event:
         f"{other} has served this Service first, so weaveipam leaves it alone. To change that, {_ADVICE}. "
         f"Then run: kubectl weaveipam take-over {service.name}"
     )
-    return Event(REASON, message)
+    return Event(TWO_CONTROLLERS, message)
 
 
 def foreign_status_event(service: Service, obstacle: Event | None) -> Event:
@@ -138,7 +141,7 @@ def foreign_status_event(service: Service, obstacle: Event | None) -> Event:
     message = (
         f"{cause}, so weaveipam does not serve this Service. If that controller is gone, add the address to "
         f"a pool to keep it, or get a new one: kubectl weaveipam take-over {service.name} --renumber. "
-        "If that controller still runs, set `without-class: ignore` in the ConfigMap weaveipam-services"
+        f"{_KEEP_BOTH}"
     )
     return Event(FOREIGN_STATUS, message)
 
@@ -183,6 +186,5 @@ def _contest_message(service: Service) -> str:
     return (
         f"two controllers serve this Service. weaveipam keeps {own} for it, and {other} "
         f"{f'writes {_format_addresses(foreign)} into' if foreign else 'removes addresses from'} its "
-        f"status. Stop the other controller: {_ADVICE}. To keep both, set `without-class: ignore` in the "
-        "ConfigMap weaveipam-services"
+        f"status. Stop the other controller: {_ADVICE}. {_KEEP_BOTH}"
     )

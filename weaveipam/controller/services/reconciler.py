@@ -31,13 +31,20 @@ from weaveipam.controller.services.external import BusyError
 from weaveipam.controller.services.inventory import Inventory
 from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.repair_budget import RepairBudget
-from weaveipam.controller.services.service import CONTESTED, Service, parse_ips, reduce_service
+from weaveipam.controller.services.service import Service, parse_ips, reduce_service
 from weaveipam.controller.services.settings import ServiceSettings
 from weaveipam.kube.client import NotFoundError, Object
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.informer import Key, key_of
 from weaveipam.kube.objects import Condition, condition_of
-from weaveipam.kube.service_status import ASSIGNED, FOREIGN_STATUS, LABEL, SERVICES
+from weaveipam.kube.service_status import (
+    ASSIGNED,
+    CONTESTED,
+    FOREIGN_STATUS,
+    LABEL,
+    SERVICES,
+    TWO_CONTROLLERS,
+)
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 ATTEMPTS = 64
@@ -254,10 +261,10 @@ class ServiceReconciler:
         # If another controller keeps overwriting the status, back off instead of fighting it in a hot loop.
         verdict = self._contests.judge(service, self._clock.now())
         if verdict.message:
-            plan.conditions.append(Condition(CONTESTED, True, other_controllers.REASON, verdict.message))
-            plan.notes.append(Event(other_controllers.REASON, verdict.message))
+            plan.conditions.append(Condition(CONTESTED, True, TWO_CONTROLLERS, verdict.message))
+            plan.notes.append(Event(TWO_CONTROLLERS, verdict.message))
         if verdict.pauses:
-            plan.wait = Event(other_controllers.REASON, verdict.message, is_warning=False)
+            plan.wait = Event(TWO_CONTROLLERS, verdict.message, is_warning=False)
         restores = service.is_replaced and not verdict.pauses
         service = await self._apply_plan(service, plan, is_served=True, keeps_ingress=verdict.pauses)
         if restores:

@@ -89,8 +89,6 @@ Its value is a JSON object that maps each group name to the addresses that are k
 """
 MANAGED_RECORD = "weaveipam.io/Managed"
 """The condition with the same JSON, for the addresses in the status. Users cannot change or remove it."""
-CONTESTED = "weaveipam.io/Contested"
-"""The condition on a Service whose status is also written by another controller."""
 NOT_ANNOUNCED = "weaveipam.io/NotAnnounced"
 """The condition on a Service that has an address which no node announces."""
 FINALIZER = "weaveipam.io/release-addresses"

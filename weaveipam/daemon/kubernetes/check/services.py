@@ -1,5 +1,5 @@
 """
-Finds the Services that weaveipam should serve, but that have no address, are degraded, or cannot be deleted.
+Finds the Services that weaveipam should serve, but that are pending, degraded, contested or undeletable.
 
 This module also reports a controller that is down, because that may be the cause.
 """
@@ -22,16 +22,19 @@ from weaveipam.kube.service_classes import CLASSES, served_classes
 from weaveipam.kube.service_finalizers import leftover_finalizers, removal_command
 from weaveipam.kube.service_status import (
     ASSIGNED,
+    CONTESTED,
     DEGRADED,
     FOREIGN_STATUS,
     LOAD_BALANCERS,
     SERVICES,
     SETTINGS,
+    TWO_CONTROLLERS,
     exhausted_pools,
 )
 
 CONTROLLER_DOWN, PENDING = "controller-down", "service-pending"
-SERVICE_DEGRADED, FINALIZER_LEFT = "service-degraded", "service-finalizer-left"
+SERVICE_DEGRADED, SERVICE_CONTESTED = "service-degraded", "service-contested"
+FINALIZER_LEFT = "service-finalizer-left"
 DELETION_S = 30.0
 """Seconds for which a deleted Service may wait for another load balancer before it is reported."""
 REASONS_MAX = 5
@@ -44,7 +47,10 @@ ENABLE = (
 
 _TRANSIENT = ("", "DaemonsNotReady")
 """The reasons with which a new Service briefly waits during a leader change or a rollout."""
+_WRITTEN_BY_OTHERS = (FOREIGN_STATUS, TWO_CONTROLLERS)
+"""The reasons with which any addresses in the status come from another controller."""
 _CURES = {
+    TWO_CONTROLLERS: "The addresses return within 5 minutes after the other controller has stopped",
     FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
     "Exhausted": "Add a range, or delete a Service",
     "NoPool": "Create a pool for Services, or specify an existing pool",
@@ -54,6 +60,7 @@ _CURES = {
 }
 _OTHER_CURE = "Correct the Service, or its pool or group"
 _DEGRADED_CURE = "The Service keeps its current addresses until you change it."
+_CONTESTED_CURE = "This finding ends 10 minutes after the other controller's last change."
 
 
 class Pending(NamedTuple):
@@ -75,7 +82,7 @@ class ServiceProblems(NamedTuple):
 
     pending: Sequence[Pending] = ()
     warnings: Sequence[ClusterProblem] = ()
-    """The findings about Services that are degraded, or that a finalizer keeps."""
+    """The findings about Services that are degraded or contested, or that a finalizer keeps."""
 
 
 async def read_problems(client: Client, deletion_s: float = DELETION_S) -> ServiceProblems:
@@ -87,7 +94,7 @@ async def read_problems(client: Client, deletion_s: float = DELETION_S) -> Servi
         metadata, spec, condition = item["metadata"], item["spec"], condition_of(item, ASSIGNED)
         is_ours = spec.get("type") == "LoadBalancer" and spec.get("loadBalancerClass", "") in classes
         has_address = ((item.get("status") or {}).get("loadBalancer") or {}).get("ingress")
-        is_assigned = has_address and condition.get("reason") != FOREIGN_STATUS
+        is_assigned = has_address and condition.get("reason") not in _WRITTEN_BY_OTHERS
         if not is_ours:
             return {}
         if is_assigned or "deletionTimestamp" in metadata:
@@ -104,7 +111,7 @@ async def read_problems(client: Client, deletion_s: float = DELETION_S) -> Servi
 
 
 def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:
-    """Returns the finding for a Service that is degraded, or whose deletion a leftover finalizer blocks."""
+    """Returns the finding for a Service that is degraded or contested, or whose deletion is blocked."""
     metadata = item["metadata"]
     name = f"{metadata['namespace']}/{metadata['name']}"
     if deleted_at := metadata.get("deletionTimestamp"):
@@ -114,6 +121,9 @@ def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:
         cure = f"If the load balancer that added the finalizer is gone, run `{removal_command(item)}`."
         cause = f"Service {name} is deleted, but the finalizer {finalizers} keeps it and its address."
         return make_problem(FINALIZER_LEFT, cause, cure, services=(name,), subject=name)
+    if condition := condition_of(item, CONTESTED):
+        cause = f"Service {name} is contested: {condition['message'][:MESSAGE_CHARACTERS_MAX]}."
+        return make_problem(SERVICE_CONTESTED, cause, _CONTESTED_CURE, services=(name,), subject=name)
     if condition := condition_of(item, DEGRADED):
         cause = f"Service {name} is degraded: {condition['message'][:MESSAGE_CHARACTERS_MAX]}"
         return make_problem(SERVICE_DEGRADED, cause, _DEGRADED_CURE, services=(name,), subject=name)
@@ -122,7 +132,7 @@ def _warning(item: Object, deletion_s: float) -> ClusterProblem | None:
 
 def _summarize(warnings: Sequence[ClusterProblem]) -> Iterator[ClusterProblem]:
     """Yields the first `REASONS_MAX` findings of each kind, and one that lists the remaining Services."""
-    for kind in (FINALIZER_LEFT, SERVICE_DEGRADED):
+    for kind in (FINALIZER_LEFT, SERVICE_CONTESTED, SERVICE_DEGRADED):
         of_kind = [finding for finding in warnings if finding.kind == kind]
         yield from of_kind[:REASONS_MAX]
         if rest := tuple(finding.subject for finding in of_kind[REASONS_MAX:]):
@@ -194,4 +204,6 @@ def _names(services: Sequence[Pending]) -> tuple[str, ...]:
 
 def _describe_pending(services: Sequence[Pending]) -> str:
     names = listed(_names(services))
-    return f"Services {names} have no address" if services[1:] else f"Service {names} has no address"
+    subject = f"Services {names} have" if services[1:] else f"Service {names} has"
+    origin = " from weaveipam" if services[0].reason in _WRITTEN_BY_OTHERS else ""
+    return f"{subject} no address{origin}"

@@ -15,12 +15,21 @@ from support.machine_claims import DEPLOY
 from support.manager import managing
 from support.patience import PATIENCE_S
 from weaveipam.client.cluster_problems import ClusterProblem
+from weaveipam.config.cluster_facts import K3S_ARGUMENTS
 from weaveipam.controller import network_policies
+from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.daemon.kubernetes.check.enforcement import policy_findings
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import DAEMON_SETS, EVENTS, NODES, Client
 from weaveipam.kube.migration import LABEL
-from weaveipam.kube.policies import DAEMON_SET, ENFORCED_BY, ENFORCER, POLICIES, read_enforcement
+from weaveipam.kube.policies import (
+    DAEMON_SET,
+    ENFORCED_BY,
+    ENFORCER,
+    POLICIES,
+    enables_k3s_enforcer,
+    read_enforcement,
+)
 
 NAMES = {"first", "second"}
 
@@ -69,6 +78,17 @@ async def test_policies_are_reported_until_a_program_enforces_them(
                 await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)
                 assert (await read_enforcement(client, NAMESPACE)).is_missing is is_ignored
                 assert bool(await found()) is is_ignored
+
+            server = {"name": "k3s", "labels": {"node-role.kubernetes.io/control-plane": "true"}}
+            await admin.create(NODES, {"metadata": server})
+            for arguments, is_ignored in (
+                ('["server", "--disable-network-policy"]', True),
+                ('["server"]', False),
+            ):
+                await admin.patch(NODES, "k3s", {"metadata": {"annotations": {K3S_ARGUMENTS: arguments}}})
+                assert bool(await found()) is is_ignored
+                assert enables_k3s_enforcer(ALL_NODES.keep(await admin.get(NODES, "k3s"))) is not is_ignored
+            await admin.delete(NODES, "k3s")
 
         change = {"metadata": {"annotations": {ENFORCED_BY: ENFORCER}}}
         await admin.patch(DAEMON_SETS, DAEMON_SET, change, NAMESPACE)

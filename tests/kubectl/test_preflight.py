@@ -186,11 +186,7 @@ CLUSTERS = {
         ["--kube-proxy-arg=ipvs-strict-arp=true", "Load balancers: not found"],
     ),
     "k3s-dual-stack": (
-        [
-            server(
-                "k3s", "--flannel-backend none --disable-network-policy --cluster-cidr 10.8.0.0/16,fd08::/56"
-            )
-        ],
+        [server("k3s", "--flannel-backend none --cluster-cidr 10.8.0.0/16,fd08::/56")],
         ("pod-network", 0),
         ["ranges={10.8.0.0/16,fd08::/56}", "distribution=k3s"],
     ),
@@ -278,6 +274,19 @@ def test_each_cluster_gets_its_command(user: Operator, name: str) -> None:
     assert [] == [part for part in parts if part not in report + command], report + command
     assert ("kernel-modules-extra" in report) == (name == "rocky-10")
     assert ("pod-network" in features) == ("pool" in config_in(user.render(command)))
+
+
+@pytest.mark.slow
+def test_k3s_whose_servicelb_was_disabled_first(user: Operator) -> None:
+    """Node IPs that ServiceLB has left need `take-over`, and other addresses mean another load balancer."""
+    user.create(server("k3s", "--disable servicelb --flannel-backend none"))
+    user.run("kubectl -n kube-system create service loadbalancer traefik --tcp=80")
+    arguments = "pod-network services --service-range 192.0.2.200-192.0.2.219"
+    for address, status, advice in (("192.0.2.1", 0, "take-over"), ("192.0.2.77", 4, "unrecognized")):
+        patch = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}})
+        user.run(f"kubectl -n kube-system patch service traefik --subresource=status -p '{patch}'")
+        command, report = user.preflight(arguments, status)
+        assert (status == 0, True) == ("helm install" in command, advice in report)
 
 
 @pytest.mark.slow

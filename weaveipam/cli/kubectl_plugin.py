@@ -329,6 +329,8 @@ def _responds(invocation: Invocation, pod: Pod) -> bool:
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
+K3S_ARGUMENTS = "k3s.io/node-args"
+"""The annotation in which K3s lists the flags with which it runs on a Node."""
 HEALTH_PORT = 10256
 """The default port of kube-proxy's health endpoints."""
 NO_STRICT_ARP = (
@@ -372,16 +374,40 @@ def explain_shared_address(address: str, nodes: str) -> str:
     )
 
 
-# weaveipam.kubectl.preflight.presets
+# weaveipam.config.go_flags
 
-DEFAULT_CIDR = "10.32.0.0/13"
-PRESET_CIDRS = {
-    "k3s": "10.42.0.0/16",
-    "rke2": "10.42.0.0/16",
-    "talos": "10.244.0.0/16",
-    "microk8s": "10.1.0.0/16",
-    "openshift": "10.128.0.0/14",
-}
+def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
+    """Returns the values of each long flag, by its name without dashes. A switch has the value `true`."""
+    flags: dict[str, list[str]] = {}
+    for index, argument in enumerate(arguments):
+        if argument.startswith("--"):
+            name, equals, value = argument[2:].partition("=")
+            if not equals:
+                following = arguments[index + 1] if arguments[index + 1 :] else "--"
+                value = "true" if following.startswith("-") else following
+            flags.setdefault(name, []).append(value)
+    return flags
+
+
+def is_true(text: str) -> bool:
+    """Returns whether Go's flags or YAML 1.1 read a value as true."""
+    return text.lower() in {"true", "t", "1", "yes", "y", "on"}
+
+
+def parse_server_flags(node_args: str) -> dict[str, list[str]] | None:
+    """
+    Returns the flags in a Node's `node-args` annotation, or None unless that Node is a K3s or RKE2 server.
+
+    The annotation also lists the keys of the server's configuration file as flags.
+
+    >>> parse_server_flags('["server", "--disable", "traefik", "--disable-network-policy"]')
+    {'disable': ['traefik'], 'disable-network-policy': ['true']}
+    """
+    try:
+        arguments = [str(argument) for argument in json.loads(node_args)]
+    except (ValueError, TypeError):
+        return None
+    return parse_flags(arguments) if "server" in arguments else None
 
 
 # weaveipam.kubectl.preflight.reader
@@ -424,27 +450,10 @@ class Reader:
         return dict(self.get(f"configmap/{name}", *options).get("data", {}))
 
 
-def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
-    """Returns the values of each long flag, by its name without dashes. A switch has the value `true`."""
-    flags: dict[str, list[str]] = {}
-    for argument, following in zip(arguments, [*arguments[1:], "--"]):
-        if argument.startswith("--"):
-            name, equals, value = argument[2:].partition("=")
-            if not equals:
-                value = "true" if following.startswith("-") else following
-            flags.setdefault(name, []).append(value)
-    return flags
-
-
 def container_flags(container: Object) -> dict[str, str]:
     """Returns the last value of each flag of a container, even if a shell starts its program."""
     words = " ".join([*container.get("command", ()), *container.get("args", ())]).split()
     return {name: values[-1] for name, values in parse_flags(words).items()}
-
-
-def is_true(text: str) -> bool:
-    """Returns whether Go's flags or YAML 1.1 read a value as true."""
-    return text.lower() in {"true", "t", "1", "yes", "y", "on"}
 
 
 def scalar_in(document: str, key: str) -> str:
@@ -454,12 +463,78 @@ def scalar_in(document: str, key: str) -> str:
     return match[1] if match and match[1] != "null" else ""
 
 
+# weaveipam.kubectl.objects
+
+class KubectlError(PluginError):
+    """kubectl, or the command that it ran in a pod, has exited with the status `returncode`."""
+
+    def __init__(self, message: str, returncode: int) -> None:
+        super().__init__(message)
+        self.returncode = returncode
+
+
+def read_json(command: list[str], purpose: str, timeout_s: float | None = None, stdin: bytes = b"") -> Any:
+    """Returns the decoded output of kubectl. If it fails, raises PluginError with "cannot PURPOSE"."""
+    try:
+        result = capture(command, timeout_s, subprocess.PIPE, stdin)
+    except subprocess.TimeoutExpired:
+        raise PluginError(f"cannot {purpose}: no response within {timeout_s:g} s") from None
+    if result.returncode != 0:
+        error = result.stderr.decode(errors="replace").strip()
+        raise KubectlError(f"cannot {purpose}: {error}", result.returncode)
+    return json.loads(result.stdout)
+
+
+def list_objects(invocation: Invocation, path: str, **selectors: str) -> Iterator[Object]:
+    """Yields the objects at an API path, and keeps only one page of them in memory. Raises PluginError."""
+    query = {**selectors, "limit": "500"}
+    while True:
+        page = read_json(invocation.kubectl("get", f"--raw={path}?{urlencode(query)}"), f"list {path}")
+        for item in page["items"]:
+            yield {"apiVersion": page["apiVersion"], "kind": page["kind"].removesuffix("List"), **item}
+        query["continue"] = page["metadata"].get("continue", "")
+        if not query["continue"]:
+            return
+
+
+def qualified_name(item: Object) -> str:
+    """Returns an object's `NAMESPACE/NAME`."""
+    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+
+
+def status_condition(item: Object, name: str) -> Object:
+    """Returns an object's condition of this type, or an empty one."""
+    return next((entry for entry in item["status"].get("conditions", ()) if entry["type"] == name), {})
+
+
+def status_addresses(service: Object) -> list[str]:
+    """Returns the addresses and hostnames in a Service's status."""
+    return [entry.get("ip") or entry.get("hostname", "") for entry in status_ingress(service)]
+
+
+def status_ingress(service: Object) -> list[Object]:
+    """Returns the entries in a Service's load balancer status."""
+    return list(service["status"].get("loadBalancer", {}).get("ingress", ()))
+
+
+# weaveipam.kubectl.preflight.presets
+
+DEFAULT_CIDR = "10.32.0.0/13"
+PRESET_CIDRS = {
+    "k3s": "10.42.0.0/16",
+    "rke2": "10.42.0.0/16",
+    "talos": "10.244.0.0/16",
+    "microk8s": "10.1.0.0/16",
+    "openshift": "10.128.0.0/14",
+}
+
+
 # weaveipam.kubectl.preflight.cluster
 
 Cidr = Union[IPv4Network, IPv6Network]
 
 NODE_MARKS = {
-    "k3s": "k3s.io/node-args",
+    "k3s": K3S_ARGUMENTS,
     "rke2": "rke2.io/node-args",
     "microk8s": "microk8s.io/cluster",
     "openshift": "node.openshift.io/os_id",
@@ -538,9 +613,8 @@ class Cluster:
     def _server_flags(self) -> dict[str, list[str]]:
         for node in self.nodes:
             text = node["metadata"].get("annotations", {}).get(f"{self.distribution}.io/node-args", "")
-            with suppress(ValueError):
-                if "server" in (arguments := json.loads(text)):
-                    return parse_flags(arguments)
+            if (flags := parse_server_flags(text)) is not None:
+                return flags
         return {}
 
     def server_flag(self, name: str) -> str:
@@ -777,8 +851,23 @@ class Cluster:
         names = [name for name, is_present in products.items() if is_present]
         if names or self.installation:
             return names
-        services = self.reader.items("services", "--all-namespaces")
-        return [UNRECOGNIZED] if any(item["status"].get("loadBalancer") for item in services) else []
+        return [UNRECOGNIZED] if self._service_addresses.keys() - set(self.servicelb_leftovers) else []
+
+    @cached_property
+    def _service_addresses(self) -> dict[str, set[str]]:
+        """The external addresses of each Service that has any, by `NAMESPACE/NAME`."""
+        return {
+            qualified_name(item): set(addresses)
+            for item in self.reader.items("services", "--all-namespaces")
+            if (addresses := status_addresses(item))
+        }
+
+    @cached_property
+    def servicelb_leftovers(self) -> list[str]:
+        """The Services that have a node IP as their external IP, as ServiceLB leaves them."""
+        if self.distribution not in {"k3s", "rke2"}:
+            return []
+        return [name for name, found in self._service_addresses.items() if found & self.node_addresses.keys()]
 
 
 def _marks(node: Object) -> set[str]:
@@ -929,10 +1018,6 @@ def _add_service_pool(cluster: Cluster, plan: Plan) -> None:
 
 
 def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
-    if cluster.distribution == "k3s" and not is_true(cluster.server_flag("disable-network-policy")):
-        plan.changes.append(
-            "K3s runs its own policy controller. Start its servers with --disable-network-policy."
-        )
     if cluster.distribution == "microk8s":
         plan.changes.append(
             "MicroK8s would restart all containers whenever a pod starts. Unless you already have, run this "
@@ -1012,10 +1097,23 @@ def _name_migrations(cluster: Cluster, plan: Plan) -> None:
                 f"{served} weaveipam has pools too, so both would assign addresses. Scale the Deployment "
                 f"{cluster.metallb_controller} to 0 replicas, and follow {guide}"
             )
+        elif name == "ServiceLB":
+            plan.changes.append(
+                f"{served} weaveipam has pools too, and ServiceLB would erase their addresses from Services "
+                f"of any class. Disable it, as in {guide}"
+            )
         elif name != UNRECOGNIZED:
             plan.notes.append(
                 f"{served} weaveipam will also serve them, from its existing pools. See {guide}"
             )
+
+
+def _name_servicelb_leftovers(cluster: Cluster, plan: Plan) -> None:
+    if not cluster.load_balancers and (names := cluster.servicelb_leftovers):
+        plan.notes.append(
+            f"ServiceLB is disabled, but Services such as {names[0]} still have its node IPs. "
+            "Once weaveipam has a pool, give them new addresses with: kubectl weaveipam take-over"
+        )
 
 
 def _fit_multus(cluster: Cluster, plan: Plan) -> None:
@@ -1043,6 +1141,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_choose_announcers, {"services"}),
     (_add_service_pool, {"services"}),
     (_name_migrations, {"services"}),
+    (_name_servicelb_leftovers, {"services"}),
     (_fit_multus, {"secondary-networks"}),
 )
 """The rules in the order in which they run, each with the features that need it."""
@@ -1259,50 +1358,6 @@ def removal_command(service: dict[str, Any]) -> str:
     return f"kubectl weaveipam take-over {metadata['namespace']}/{metadata['name']}"
 
 
-# weaveipam.kubectl.objects
-
-class KubectlError(PluginError):
-    """kubectl, or the command that it ran in a pod, has exited with the status `returncode`."""
-
-    def __init__(self, message: str, returncode: int) -> None:
-        super().__init__(message)
-        self.returncode = returncode
-
-
-def read_json(command: list[str], purpose: str, timeout_s: float | None = None, stdin: bytes = b"") -> Any:
-    """Returns the decoded output of kubectl. If it fails, raises PluginError with "cannot PURPOSE"."""
-    try:
-        result = capture(command, timeout_s, subprocess.PIPE, stdin)
-    except subprocess.TimeoutExpired:
-        raise PluginError(f"cannot {purpose}: no response within {timeout_s:g} s") from None
-    if result.returncode != 0:
-        error = result.stderr.decode(errors="replace").strip()
-        raise KubectlError(f"cannot {purpose}: {error}", result.returncode)
-    return json.loads(result.stdout)
-
-
-def list_objects(invocation: Invocation, path: str, **selectors: str) -> Iterator[Object]:
-    """Yields the objects at an API path, and keeps only one page of them in memory. Raises PluginError."""
-    query = {**selectors, "limit": "500"}
-    while True:
-        page = read_json(invocation.kubectl("get", f"--raw={path}?{urlencode(query)}"), f"list {path}")
-        for item in page["items"]:
-            yield {"apiVersion": page["apiVersion"], "kind": page["kind"].removesuffix("List"), **item}
-        query["continue"] = page["metadata"].get("continue", "")
-        if not query["continue"]:
-            return
-
-
-def qualified_name(item: Object) -> str:
-    """Returns an object's `NAMESPACE/NAME`."""
-    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
-
-
-def status_condition(item: Object, name: str) -> Object:
-    """Returns an object's condition of this type, or an empty one."""
-    return next((entry for entry in item["status"].get("conditions", ()) if entry["type"] == name), {})
-
-
 # weaveipam.kubectl.take_over_plan
 
 ASSIGNED, FOREIGN_STATUS = "weaveipam.io/AddressAssigned", "ForeignStatus"
@@ -1393,20 +1448,11 @@ class TakeOverPlanner(NamedTuple):
         for spec in specs.values():
             required = 2 if spec.get("ipFamilyPolicy") == "RequireDualStack" else 1
             needed.update(int(family[-1]) for family in spec["ipFamilies"][:required])
-        used = {entry["ip"] for item in services for entry in _ingress(item) if "ip" in entry}
+        used = {entry["ip"] for item in services for entry in status_ingress(item) if "ip" in entry}
         for version, count in needed.items():
             free = sum(_count_free(pool, used, version) for pool in self.pools if not pool["disabled"])
             if free < count:
                 yield f"the pools have {free} of the {count} IPv{version} addresses needed. Add a range"
-
-
-def status_addresses(service: Object) -> list[str]:
-    """Returns the addresses and hostnames in a Service's status."""
-    return [entry.get("ip") or entry.get("hostname", "") for entry in _ingress(service)]
-
-
-def _ingress(service: Object) -> list[Object]:
-    return list(service["status"].get("loadBalancer", {}).get("ingress", ()))
 
 
 def _annotation_values(service: Object, pattern: re.Pattern[str]) -> list[str]:

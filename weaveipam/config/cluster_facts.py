@@ -8,6 +8,8 @@ from __future__ import annotations
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 """The label of the nodes that announce no Service address."""
+K3S_ARGUMENTS = "k3s.io/node-args"
+"""The annotation in which K3s lists the flags with which it runs on a Node."""
 HEALTH_PORT = 10256
 """The default port of kube-proxy's health endpoints."""
 NO_STRICT_ARP = (

@@ -2,6 +2,7 @@
 Warns that NetworkPolicies have no effect, because weaveipam does not enforce them.
 
 Each policy gets a warning event until the operator declares an enforcer in an annotation on the DaemonSet.
+K3s has its own enforcer, which needs no annotation.
 """
 
 from __future__ import annotations
@@ -9,10 +10,11 @@ from __future__ import annotations
 from functools import partial
 
 from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.shared_kinds import ALL_NODES
 from weaveipam.kube.events import REPEAT_S, Event
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import only_identity
-from weaveipam.kube.policies import POLICIES, advice, read_enforcement
+from weaveipam.kube.policies import POLICIES, advice, enables_k3s_enforcer, read_enforcement
 from weaveipam.kube.workqueue import DONE, Result
 
 
@@ -31,12 +33,14 @@ async def _find_advice(manager: Manager) -> str | None:
 
 async def _setup(controller: Controller, steps: str) -> None:
     manager, policies = controller.manager, controller.informer(Source(POLICIES, only_identity))
+    nodes = controller.informer(ALL_NODES)
     message = f"this policy has no effect, because no enforcer is enabled. {steps}"
 
     async def reconcile(key: Key) -> Result:
         if key not in policies.objects:
             return DONE
-        await manager.recorder.record(POLICIES, policies.objects[key], Event("NotEnforced", message))
+        if not any(map(enables_k3s_enforcer, nodes.objects.values())):
+            await manager.recorder.record(POLICIES, policies.objects[key], Event("NotEnforced", message))
         # Requeue the policy, so that the event is repeated before the API server expires it.
         return Result(REPEAT_S / 2)
 

@@ -6,6 +6,7 @@ Controllers that use the same source share one watch, so each source keeps every
 
 from __future__ import annotations
 
+from weaveipam.config.cluster_facts import K3S_ARGUMENTS
 from weaveipam.kube.client import NAMESPACES, NODES, Object
 from weaveipam.kube.informer import Source
 from weaveipam.kube.objects import only_identity
@@ -16,6 +17,7 @@ OWN_LABELS = {"app.kubernetes.io/name": "weaveipam-controller"}
 DAEMON_PODS = "app.kubernetes.io/name=weaveipam"
 """The label selector for the pods of the DaemonSet."""
 
+_NODE_KEYS = ("weaveipam.io/", K3S_ARGUMENTS)
 _CONDITIONS = ("Ready", "NetworkUnavailable")
 
 
@@ -30,7 +32,7 @@ def _strip_node(item: Object) -> Object:
     stripped, spec, status = only_identity(item), item.get("spec") or {}, item.get("status") or {}
     for field in ("annotations", "labels"):
         entries = (item["metadata"].get(field) or {}).items()
-        stripped["metadata"][field] = {key: text for key, text in entries if key.startswith("weaveipam.io/")}
+        stripped["metadata"][field] = {key: text for key, text in entries if key.startswith(_NODE_KEYS)}
     stripped["spec"] = {key: spec.get(key) for key in ("unschedulable", "taints")}
     conditions = [
         {"type": condition["type"], "status": condition["status"]}

@@ -1,14 +1,16 @@
 """
 Reads whether NetworkPolicies are declared as enforced, so that users can be warned if they are not.
 
-This module only checks the annotation `ENFORCED_BY` on weaveipam's DaemonSet. It does not verify that a
-policy enforcer is actually running.
+This module only checks the annotation `ENFORCED_BY` on weaveipam's DaemonSet, and the flags of K3s. It does
+not verify that a policy enforcer is actually running.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
+from weaveipam.config.cluster_facts import K3S_ARGUMENTS
+from weaveipam.config.go_flags import is_true, parse_server_flags
 from weaveipam.kube.client import DAEMON_SETS, Kind, NotFoundError, Object, Reader
 from weaveipam.kube.migration import is_migrating, is_switched
 
@@ -45,6 +47,13 @@ def enforcement_of(daemon_set: Object) -> Enforcement:
     enforcer = (daemon_set["metadata"].get("annotations") or {}).get(ENFORCED_BY)
     migrating = is_migrating(daemon_set["spec"]["template"]["spec"])
     return Enforcement(not enforcer, enforcer == ENFORCER, migrating, daemon_set["status"]["numberReady"])
+
+
+def enables_k3s_enforcer(node: Object) -> bool:
+    """Returns whether a Node is a K3s server that makes all nodes run K3s's own policy controller."""
+    arguments = (node["metadata"].get("annotations") or {}).get(K3S_ARGUMENTS)
+    flags = parse_server_flags(arguments) if arguments else None
+    return flags is not None and not is_true(flags.get("disable-network-policy", [""])[-1])
 
 
 def advice(namespace: str, *, migrating: bool) -> str:

@@ -52,3 +52,13 @@ def qualified_name(item: Object) -> str:
 def status_condition(item: Object, name: str) -> Object:
     """Returns an object's condition of this type, or an empty one."""
     return next((entry for entry in item["status"].get("conditions", ()) if entry["type"] == name), {})
+
+
+def status_addresses(service: Object) -> list[str]:
+    """Returns the addresses and hostnames in a Service's status."""
+    return [entry.get("ip") or entry.get("hostname", "") for entry in status_ingress(service)]
+
+
+def status_ingress(service: Object) -> list[Object]:
+    """Returns the entries in a Service's load balancer status."""
+    return list(service["status"].get("loadBalancer", {}).get("ingress", ()))

@@ -12,10 +12,10 @@ import signal
 import time
 
 from weaveipam.kubectl.invocation import Invocation, PluginError, note
-from weaveipam.kubectl.objects import qualified_name, read_json, status_condition
+from weaveipam.kubectl.objects import qualified_name, read_json, status_addresses, status_condition
 from weaveipam.kubectl.preflight.reader import Object
 from weaveipam.kubectl.take_over_check import AnnouncementCheck
-from weaveipam.kubectl.take_over_plan import ASSIGNED, FOREIGN_STATUS, status_addresses
+from weaveipam.kubectl.take_over_plan import ASSIGNED, FOREIGN_STATUS
 
 ASSIGNMENT_TIMEOUT_S = 30.0
 """Seconds after which a Service without a new address gets its old status back."""

@@ -14,7 +14,7 @@ from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
 from weaveipam.kube.service_classes import how_to_serve
-from weaveipam.kubectl.objects import qualified_name, status_condition
+from weaveipam.kubectl.objects import qualified_name, status_addresses, status_condition, status_ingress
 from weaveipam.kubectl.preflight.reader import Object
 
 ASSIGNED, FOREIGN_STATUS = "weaveipam.io/AddressAssigned", "ForeignStatus"
@@ -105,20 +105,11 @@ class TakeOverPlanner(NamedTuple):
         for spec in specs.values():
             required = 2 if spec.get("ipFamilyPolicy") == "RequireDualStack" else 1
             needed.update(int(family[-1]) for family in spec["ipFamilies"][:required])
-        used = {entry["ip"] for item in services for entry in _ingress(item) if "ip" in entry}
+        used = {entry["ip"] for item in services for entry in status_ingress(item) if "ip" in entry}
         for version, count in needed.items():
             free = sum(_count_free(pool, used, version) for pool in self.pools if not pool["disabled"])
             if free < count:
                 yield f"the pools have {free} of the {count} IPv{version} addresses needed. Add a range"
-
-
-def status_addresses(service: Object) -> list[str]:
-    """Returns the addresses and hostnames in a Service's status."""
-    return [entry.get("ip") or entry.get("hostname", "") for entry in _ingress(service)]
-
-
-def _ingress(service: Object) -> list[Object]:
-    return list(service["status"].get("loadBalancer", {}).get("ingress", ()))
 
 
 def _annotation_values(service: Object, pattern: re.Pattern[str]) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -10,21 +9,16 @@ from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import NamedTuple, Union
 
-from weaveipam.config.cluster_facts import EXCLUDED
+from weaveipam.config.cluster_facts import EXCLUDED, K3S_ARGUMENTS
+from weaveipam.config.go_flags import is_true, parse_server_flags
+from weaveipam.kubectl.objects import qualified_name, status_addresses
 from weaveipam.kubectl.preflight.presets import PRESET_CIDRS
-from weaveipam.kubectl.preflight.reader import (
-    Object,
-    Reader,
-    container_flags,
-    is_true,
-    parse_flags,
-    scalar_in,
-)
+from weaveipam.kubectl.preflight.reader import Object, Reader, container_flags, scalar_in
 
 Cidr = Union[IPv4Network, IPv6Network]
 
 NODE_MARKS = {
-    "k3s": "k3s.io/node-args",
+    "k3s": K3S_ARGUMENTS,
     "rke2": "rke2.io/node-args",
     "microk8s": "microk8s.io/cluster",
     "openshift": "node.openshift.io/os_id",
@@ -103,9 +97,8 @@ class Cluster:
     def _server_flags(self) -> dict[str, list[str]]:
         for node in self.nodes:
             text = node["metadata"].get("annotations", {}).get(f"{self.distribution}.io/node-args", "")
-            with suppress(ValueError):
-                if "server" in (arguments := json.loads(text)):
-                    return parse_flags(arguments)
+            if (flags := parse_server_flags(text)) is not None:
+                return flags
         return {}
 
     def server_flag(self, name: str) -> str:
@@ -342,8 +335,23 @@ class Cluster:
         names = [name for name, is_present in products.items() if is_present]
         if names or self.installation:
             return names
-        services = self.reader.items("services", "--all-namespaces")
-        return [UNRECOGNIZED] if any(item["status"].get("loadBalancer") for item in services) else []
+        return [UNRECOGNIZED] if self._service_addresses.keys() - set(self.servicelb_leftovers) else []
+
+    @cached_property
+    def _service_addresses(self) -> dict[str, set[str]]:
+        """The external addresses of each Service that has any, by `NAMESPACE/NAME`."""
+        return {
+            qualified_name(item): set(addresses)
+            for item in self.reader.items("services", "--all-namespaces")
+            if (addresses := status_addresses(item))
+        }
+
+    @cached_property
+    def servicelb_leftovers(self) -> list[str]:
+        """The Services that have a node IP as their external IP, as ServiceLB leaves them."""
+        if self.distribution not in {"k3s", "rke2"}:
+            return []
+        return [name for name, found in self._service_addresses.items() if found & self.node_addresses.keys()]
 
 
 def _marks(node: Object) -> set[str]:

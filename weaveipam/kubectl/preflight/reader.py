@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-from collections.abc import Sequence
 from typing import Any
 
+from weaveipam.config.go_flags import parse_flags
 from weaveipam.kubectl.invocation import EXIT_UNREACHABLE, Invocation, PluginError, capture
 
 Object = dict[str, Any]
@@ -48,27 +48,10 @@ class Reader:
         return dict(self.get(f"configmap/{name}", *options).get("data", {}))
 
 
-def parse_flags(arguments: Sequence[str]) -> dict[str, list[str]]:
-    """Returns the values of each long flag, by its name without dashes. A switch has the value `true`."""
-    flags: dict[str, list[str]] = {}
-    for argument, following in zip(arguments, [*arguments[1:], "--"]):
-        if argument.startswith("--"):
-            name, equals, value = argument[2:].partition("=")
-            if not equals:
-                value = "true" if following.startswith("-") else following
-            flags.setdefault(name, []).append(value)
-    return flags
-
-
 def container_flags(container: Object) -> dict[str, str]:
     """Returns the last value of each flag of a container, even if a shell starts its program."""
     words = " ".join([*container.get("command", ()), *container.get("args", ())]).split()
     return {name: values[-1] for name, values in parse_flags(words).items()}
-
-
-def is_true(text: str) -> bool:
-    """Returns whether Go's flags or YAML 1.1 read a value as true."""
-    return text.lower() in {"true", "t", "1", "yes", "y", "on"}
 
 
 def scalar_in(document: str, key: str) -> str:

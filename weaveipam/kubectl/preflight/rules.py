@@ -12,9 +12,9 @@ from weaveipam.config.cluster_facts import (
     explain_shared_address,
     how_to_configure_proxy,
 )
+from weaveipam.config.go_flags import is_true
 from weaveipam.kubectl.preflight.cluster import UNRECOGNIZED, Cidr, Cluster, join_cidrs, parse_cidrs
 from weaveipam.kubectl.preflight.presets import DEFAULT_CIDR, PRESET_CIDRS
-from weaveipam.kubectl.preflight.reader import is_true
 
 FEATURES = {"pod-network": "podNetwork", "services": "services", "secondary-networks": "secondaryNetworks"}
 """The section of the Helm values for each feature."""
@@ -143,10 +143,6 @@ def _add_service_pool(cluster: Cluster, plan: Plan) -> None:
 
 
 def _prepare_distribution(cluster: Cluster, plan: Plan) -> None:
-    if cluster.distribution == "k3s" and not is_true(cluster.server_flag("disable-network-policy")):
-        plan.changes.append(
-            "K3s runs its own policy controller. Start its servers with --disable-network-policy."
-        )
     if cluster.distribution == "microk8s":
         plan.changes.append(
             "MicroK8s would restart all containers whenever a pod starts. Unless you already have, run this "
@@ -226,10 +222,23 @@ def _name_migrations(cluster: Cluster, plan: Plan) -> None:
                 f"{served} weaveipam has pools too, so both would assign addresses. Scale the Deployment "
                 f"{cluster.metallb_controller} to 0 replicas, and follow {guide}"
             )
+        elif name == "ServiceLB":
+            plan.changes.append(
+                f"{served} weaveipam has pools too, and ServiceLB would erase their addresses from Services "
+                f"of any class. Disable it, as in {guide}"
+            )
         elif name != UNRECOGNIZED:
             plan.notes.append(
                 f"{served} weaveipam will also serve them, from its existing pools. See {guide}"
             )
+
+
+def _name_servicelb_leftovers(cluster: Cluster, plan: Plan) -> None:
+    if not cluster.load_balancers and (names := cluster.servicelb_leftovers):
+        plan.notes.append(
+            f"ServiceLB is disabled, but Services such as {names[0]} still have its node IPs. "
+            "Once weaveipam has a pool, give them new addresses with: kubectl weaveipam take-over"
+        )
 
 
 def _fit_multus(cluster: Cluster, plan: Plan) -> None:
@@ -257,6 +266,7 @@ RULES: tuple[tuple[Callable[[Cluster, Plan], None], set[str]], ...] = (
     (_choose_announcers, {"services"}),
     (_add_service_pool, {"services"}),
     (_name_migrations, {"services"}),
+    (_name_servicelb_leftovers, {"services"}),
     (_fit_multus, {"secondary-networks"}),
 )
 """The rules in the order in which they run, each with the features that need it."""

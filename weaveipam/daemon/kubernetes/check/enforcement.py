@@ -32,8 +32,10 @@ async def policy_findings(client: Client, daemons: Object | None) -> list[Cluste
     if not enforcement.is_missing:
         return []
     policy_count = len((await client.listing(policies.POLICIES, keep=only_identity)).items)
+    if not policy_count or await _is_enforced_by_k3s(client):
+        return []
     # Flannel never enforced the policies, and it is safe to enable them only after the migration.
-    if not policy_count or (enforcement.is_migrating and await _is_old_network_flannel(client)):
+    if enforcement.is_migrating and await _is_old_network_flannel(client):
         return []
     what = "1 NetworkPolicy has" if policy_count == 1 else f"{policy_count} NetworkPolicy objects have"
     where = " on switched nodes" if enforcement.is_migrating else ""
@@ -62,6 +64,11 @@ async def _enforcer_findings(client: Client, enforcement: policies.Enforcement) 
     cure = f"See `kubectl -n {namespace} describe pod {pods}` and `kubectl -n {namespace} logs {pods}`."
     cause = f"kube-router is not ready on {unprotected} of the nodes, so pods there can be unprotected."
     return [make_problem(POLICIES, cause, cure)]
+
+
+async def _is_enforced_by_k3s(client: Client) -> bool:
+    servers = await client.listing(NODES, labels="node-role.kubernetes.io/control-plane")
+    return any(map(policies.enables_k3s_enforcer, servers.items))
 
 
 async def _is_old_network_flannel(client: Client) -> bool:

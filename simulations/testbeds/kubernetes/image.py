@@ -72,9 +72,11 @@ class Image:
         archives.write(archive, [self.name], _SETTINGS, digests, omitted)
 
 
-def save_product(archive: Path, name: str, binaries: Sequence[Path], links: Mapping[str, str]) -> None:
+def save_product(
+    archive: Path, name: str, binaries: Sequence[Path], links: Mapping[str, str], user: int = 0
+) -> None:
     """
-    Writes an image that runs another product as root, for nodes that already have the weaveipam image.
+    Writes an image that runs another product, for nodes that already have the weaveipam image.
 
     The image shares weaveipam's base layer, which has a shell and iptables, so the archive omits that layer.
 
@@ -83,6 +85,7 @@ def save_product(archive: Path, name: str, binaries: Sequence[Path], links: Mapp
         name: The image's name, including the registry and tag.
         binaries: The files to install in /usr/local/bin, with their libraries. The first is the entry point.
         links: The target of each symlink to add or replace, keyed by the symlink's path.
+        user: The ID of the user that runs the entry point.
     """
     path = archive.with_suffix(".layer")
     layer = Layer(path)
@@ -94,7 +97,7 @@ def save_product(archive: Path, name: str, binaries: Sequence[Path], links: Mapp
         layer.link(PurePosixPath(link), target)
     layer.close()
     base = _machine_layer(image_contents.machine_key())
-    settings = {"Env": _SETTINGS["Env"], "Entrypoint": [binaries[0].name]}
+    settings = {"Env": _SETTINGS["Env"], "Entrypoint": [binaries[0].name], "User": str(user)}
     archives.write(archive, [name], settings, {base: _digest(base), path: layers.digest(path)}, [base])
     path.unlink()
 

@@ -63,6 +63,12 @@ class Node:
         plugins = self.directory / "disk" / "opt" / "cni" / "bin"
         if not plugins.exists():
             shutil.copytree(node_plugins(), plugins)
+        self.power_on()
+        nodefiles.write(self.directory, self.group, Authority(self._layout).certificate)
+        self.start_containerd()
+
+    def power_on(self) -> None:
+        """Creates the node's namespaces, and starts only its init process. Raises `CannotStartError`."""
         self._network.add_node(self.number)
         cgroups.create(self.group)
         command = [
@@ -77,8 +83,6 @@ class Node:
         self._records.add(_INIT, pid)
         # The init process executes `sleep` when it has finished setting up the node.
         self._wait(lambda: _command_name(pid) == "sleep", "boot.log")
-        nodefiles.write(self.directory, self.group, Authority(self._layout).certificate)
-        self.start_containerd()
 
     def start_containerd(self) -> None:
         """Starts containerd and waits until it responds. Raises `CannotStartError` on failure."""

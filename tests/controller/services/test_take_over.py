@@ -80,7 +80,7 @@ def test_services_that_compete_for_addresses() -> None:
 @pytest.mark.timeout(400)
 async def test_the_command_of_the_guide(any_kubeconfig: Path, daemon: Daemon, tmp_path: Path) -> None:
     """The command refuses or undoes an outage, and then changes only node IPs and old finalizers."""
-    (command,) = sections(ROOT / "docs/services/from-kube-vip.md")["Replace ServiceLB on K3s"]
+    (command,) = sections(ROOT / "docs/kubernetes/k3s.md")["Move the existing Services"]
     user = plugin_user(any_kubeconfig, tmp_path, {"k3s": daemon})
 
     async def run(line: str, *, fails: bool = False) -> str:

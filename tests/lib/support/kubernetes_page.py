@@ -21,7 +21,8 @@ from simulations.testbeds.waiting import wait_until
 from weaveipam import __version__
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGES = (ROOT / "docs" / "kubernetes.md", *sorted((ROOT / "docs" / "kubernetes").glob("*.md")))
+K3S_PAGE = ROOT / "docs" / "kubernetes" / "k3s.md"
+PAGES = (ROOT / "docs" / "kubernetes.md", *sorted({*K3S_PAGE.parent.glob("*.md")} - {K3S_PAGE}))
 HELM_SECTIONS = (
     "Install",
     "Install beside another pod network",

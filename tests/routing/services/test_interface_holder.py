@@ -429,6 +429,21 @@ def test_addresses_without_a_place(host: str, node: Node) -> None:
     assert "another program has put it" in node.read_profile().failures[ip_address("172.30.0.1")]
 
 
+def test_an_address_that_another_load_balancer_withdraws(node: Node) -> None:
+    """A node declines a remote address while another program has it, and takes it as soon as that ends."""
+    choice = remote("198.51.100.7", 32)
+    ip(node.namespace, "link add kube-lb0 up type bridge")
+    ip(node.namespace, "address add 198.51.100.7/32 dev kube-lb0")
+    node.reconcile(choice)
+    node.reconcile(choice._replace(here=False), now=1)
+    assert choice.address in node.announcer.profile().failures
+
+    ip(node.namespace, "link delete kube-lb0")
+    node.take(choice, now=2)
+
+    assert {"198.51.100.7/32"} == node.held().keys()
+
+
 def test_remote_addresses(node: Node) -> None:
     """Remote addresses never cover the host's network, outlast others in their subnet, and can be removed."""
     choices = [remote("198.51.100.7", 24), remote("198.51.100.8", 24), remote("172.30.9.1", 16)]

@@ -84,6 +84,8 @@ class Planner:
         """For each address that this node cannot hold, when it may try again and the reason."""
         self._refusals: dict[Address, Fault] = {}
         """The `failures` that other addresses on the same link would meet too."""
+        self._occupied: set[tuple[Address, int, str]] = set()
+        """The addresses that another program has on the device where they belong, with its index and mode."""
         self._stuck: dict[Address, tuple[float, str]] = {}
         """Like `failures`, for the addresses that keep their old place because a new one was rejected."""
         self._unannounced: dict[Address, float] = {}
@@ -203,6 +205,7 @@ class Planner:
         for address, choice in choices.items():
             if choice.is_own and self._holdings[address] and address not in self._host.own:
                 yield address, Refusal(_TAKEN_BY_KUBELET, math.inf)
+        occupied, self._occupied = self._occupied, set()
         for (own, index), is_permanent in self._host.facts.own.items():
             if (address := own.ip) not in choices:
                 continue
@@ -212,8 +215,13 @@ class Planner:
             has_subnet = any(network.version == own.version for network in link.networks)
             if is_permanent and has_subnet and own.network.num_addresses == 1:
                 yield address, Refusal(_LEFT_OVER.format(address=own, device=link.name), lasts_s=0)
-            elif any(self._host.indices.get(place.device) == index for place in targets.get(address, ())):
-                yield address, Refusal("another program has put it on this node")
+                continue
+            # The daemon stops electing a node that has declined, so the clash is remembered while it lasts.
+            clash = address, index, choices[address].mode
+            devices = (self._host.indices.get(place.device) for place in targets.get(address, ()))
+            if clash in occupied or index in devices:
+                self._occupied.add(clash)
+                yield address, Refusal("another program has put it on this node", lasts_s=0)
 
     def _claim(
         self, choices: Mapping[Address, Choice], targets: Mapping[Address, Places], now: float

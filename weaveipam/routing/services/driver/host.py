@@ -116,6 +116,8 @@ class ServiceHost:
             announcer.note_change()
         elif not is_service and (index in announcer.host.links or header.has_neighbours):
             announcer.note_change(affects_probes=is_deleted and header.has_neighbours)
+        elif is_deleted and (interface, index) in announcer.host.facts.own:
+            announcer.note_change()  # another load balancer may have withdrawn a `remote` address
 
     def _forward_route(self, announcer: Announcer, payload: bytes) -> None:
         if self._is_relevant(header := route_header(payload)):

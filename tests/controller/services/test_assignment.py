@@ -19,7 +19,7 @@ from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import Service, reduce_service
 from weaveipam.controller.services.sources import source_from_group, source_from_pool
 from weaveipam.kube.client import Object
-from weaveipam.kube.service_status import ANNOTATION, RESERVED_BY_LINK, Announced, text_of
+from weaveipam.kube.service_status import ANNOTATION, RESERVED_BY_LINK, Announced, recorded, text_of
 from weaveipam.kube.workqueue import DONE, Result, WorkQueue
 from weaveipam.system.clock import Clock
 
@@ -443,6 +443,19 @@ def test_aggregation(kind: str, aggregation: str, length: int | None) -> None:
     )
 
 
+def test_a_remote_group_leaves_the_mode_to_the_nodes() -> None:
+    """As in PureLB, one node announces an address in the nodes' subnet. A pool's `remote` mode is strict."""
+    pool = {"name": "routed", "ranges": ["10.2.0.0/24"], "services": "remote"}
+    cluster = Cluster([pool], default=ranges("10.1.0.8/30", kind="remote"))
+
+    cluster.apply("a", {})
+    cluster.apply("b", {"weaveipam.io/pools": "routed"})
+
+    services = cluster.state.table.services.values()
+    assert [entry.mode for it in services for entry in recorded(it.item)] == ["auto", "remote"]
+    assert [it.annotations["purelb.io/pool-type"] for it in services] == ["remote", "remote"]
+
+
 def test_a_key_fits_the_daemon() -> None:
     """Any text can be a sharing key, and maps to an allocation key that the daemon accepts."""
     about = {"namespace": "a", "name": "b", "annotations": {"purelb.io/allow-shared-ip": "ü/\n" * 500}}
@@ -525,6 +538,7 @@ def test_the_family_without_a_static_ip() -> None:
         ({"externalIPs": ["10.1.0.200", "10.2.0.1", "10.9.9.9"]}, []),
         ({"kube-vip.io/serviceInterface": "eth1"}, ["AnnotationIgnored"]),
         ({"projectcalico.org/loadBalancerIPs": '["10.1.0.5"]'}, ["AnnotationIgnored"]),
+        ({"purelb.io/node-affinity": "service-endpoints"}, ["AnnotationIgnored"]),
         ({"weaveipam.io/pool": "lan"}, ["AnnotationIgnored"]),
         ({"weaveipam.io/fence": "1"}, []),
         ({KUBE_VIP: DHCP}, ["AnnotationIgnored"]),

@@ -117,6 +117,30 @@ async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
         await cluster.eventually(lambda: not cluster.keys())
 
 
+async def test_an_address_that_was_shared_under_purelb(any_kubeconfig: Path, daemon: Daemon) -> None:
+    """Services without a common key keep an inherited address until they ask to move, unless ports clash."""
+    async with serving_services(any_kubeconfig, daemon, "inherited") as cluster:
+        await cluster.stop()
+        await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/30")})
+        for name, notes, port in (("a", {}, 443), ("b", {SHARING: "key"}, 80), ("c", {}, 80)):
+            await cluster.service(name, {"purelb.io/allocated-by": "PureLB", **notes}, port=port)
+            await cluster.give(name, "192.0.2.0")
+        cluster.start()
+        await cluster.served("c", "192.0.2.1")
+        for name in "ab":
+            await cluster.served(name, "192.0.2.0")
+            assert "from PureLB" in await cluster.event(name, "AddressInUse")
+
+        await cluster.stop()
+        await cluster.service("d")
+        cluster.start()
+        await cluster.served("d", "192.0.2.2")
+        await annotate(cluster, "a", {"weaveipam.io/re-evaluate": "true"})
+        await cluster.served("a", "192.0.2.3")
+        await cluster.served("b", "192.0.2.0")
+        await cluster.eventually(lambda: "service/shared:key/192.0.2.0" in cluster.keys())  # noqa: SIM118 - no dict
+
+
 class SlowToPatchB(Client):
     """Holds back the controller's writes to the Service `b`."""
 

@@ -36,6 +36,7 @@ from weaveipam.kube.service_status import (
     CONTESTED,
     DEGRADED,
     FOREIGN_STATUS,
+    INHERITED,
     LABEL,
     RECORD,
     Announced,
@@ -82,12 +83,13 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
 def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
     before = service.annotations
     entries = _announcement_entries(service, plan)
+    first_source = next(iter(plan.addresses.values()))
     names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
     annotations = {
         ALLOCATED_BY: BRAND,
         ALLOCATED_FROM: names or before.get(ALLOCATED_FROM, ""),
         ALLOCATED_FOR: _served_request(service, plan),
-        POOL_TYPE: _POOL_TYPES.get(entries[0].mode, ""),
+        POOL_TYPE: _POOL_TYPES.get(first_source.mode if first_source else entries[0].mode, ""),
         SKIP_DAD: "true" if any(entry.skips_dad for entry in entries) else "",
         ANNOTATION: text_of(entries),
     }
@@ -155,7 +157,9 @@ def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
     yield Condition(CONDITION, plan.wait is None, reason, message)
     if plan.addresses:
-        yield Condition(RECORD, True, "Assigned", text_of(_announcement_entries(service, plan)))
+        is_inherited = service.is_inherited and plan.addresses.keys() >= set(service.addresses)
+        entries = text_of(_announcement_entries(service, plan))
+        yield Condition(RECORD, True, INHERITED if is_inherited else "Assigned", entries)
         static_request = service.served_static_request if plan.wait else service.static_request
         yield Condition(REQUEST_RECORD, True, static_request, _served_request(service, plan))
     if announcers := next((it.announcers for it in plan.addresses.values() if it and it.announcers), None):

@@ -272,7 +272,7 @@ class ServiceReconciler:
 
         for other in shared_addresses.displaced_by(service, self._table):
             self._enqueue(other.key)  # it has not changed, so nothing else would reconcile it
-        if service.sharing_key:
+        if service.sharing_key or service.is_inherited:
             await self._warn_of_sharing_conflicts(service, plan)
         # The allocation of such an address keeps the other Service's key until that record is gone.
         plan.topics += map(topics.address, shared_addresses.inherited_addresses(service, self._table))

@@ -47,6 +47,7 @@ _USE_INTERFACES = "Select the interface with announcerInterfaces in the pool"
 _USE_NODES = "Select the announcing nodes with announcerSelector in the pool"
 _USE_DNS = "It sends no name to a DHCP server, so create the DNS record in another way"
 IGNORED = {
+    "purelb.io/node-affinity": "To keep the address on a node with a pod, set externalTrafficPolicy to Local",
     "kube-vip.io/ignore": "To leave the Service to another load balancer, set its loadBalancerClass",
     "kube-vip.io/serviceInterface": _USE_INTERFACES,
     "kube-vip.io/serviceVLAN": "Create the VLAN interface on the nodes, with an address in the pool's subnet",
@@ -231,6 +232,13 @@ class Service:
     def is_announced(self) -> bool:
         """Whether this controller has assigned the Service's addresses, and still serves its class."""
         return condition_of(self.item, service_status.RECORD).get("status") == "True"
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether PureLB assigned the Service's addresses, and its request has not changed since."""
+        if record := condition_of(self.item, service_status.RECORD):
+            return record.get("reason") == service_status.INHERITED and not self.request_changed
+        return bool(self.addresses) and ALLOCATED_BY in self.annotations and not self.request_changed
 
     @property
     def has_finalizer(self) -> bool:

@@ -3,7 +3,8 @@ The rules under which several Services can share one address.
 
 Services can share an address if they have the same *sharing key* (the `allow-shared-ip` annotation), use
 different ports, and allow each other's namespaces. Services that have the same address without a common
-sharing key are a duplicate IP, and all but one of them must give the address up.
+sharing key are a duplicate IP, and all but one of them must give the address up. The exception is an address
+that they shared under PureLB, which does not move a Service when its key is removed.
 
 This module performs no I/O.
 """
@@ -150,12 +151,31 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
         return True
     if not other.may_move_name or ip not in other.addresses or _is_superseded(other, service, ip, table):
         return False
+    if _shared_under_purelb(service, other):
+        return False
 
-    def rank(user: Service) -> tuple[bool, bool, str, str]:
+    def rank(user: Service) -> tuple[bool, bool, bool, str, str]:
         is_allocated = table.allocated.get(ip) == key_for(user, ip)
-        return not is_allocated, user.request_changed, user.metadata.get("creationTimestamp", ""), user.name
+        created = user.metadata.get("creationTimestamp", "")
+        return not _is_adopted(user), not is_allocated, user.request_changed, created, user.name
 
     return rank(other) < rank(service)
+
+
+def _shared_under_purelb(first: Service, second: Service) -> bool:
+    """
+    Returns whether two Services have inherited an address at which clients reached both of them.
+
+    Their ports count only until both are adopted, so that a later edit of one never moves the other.
+    """
+    if _is_adopted(first) and _is_adopted(second):
+        return True
+    return first.is_inherited and second.is_inherited and set(first.ports).isdisjoint(second.ports)
+
+
+def _is_adopted(service: Service) -> bool:
+    """Returns whether this controller has recorded that a Service keeps its addresses from PureLB."""
+    return service.is_inherited and service.is_announced
 
 
 def _have_common_key(first: Service, second: Service) -> bool:
@@ -190,6 +210,15 @@ def inherited_addresses(service: Service, table: AddressTable) -> Iterator[Addre
 def conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
     """Yields a warning for each address that a Service keeps even though it violates the sharing rules."""
     for ip in service.addresses:
+        others = other_users(service, ip, table) if service.is_inherited else ()
+        if heir := next((it for it in others if it.is_inherited and not _have_common_key(service, it)), None):
+            message = (
+                f"Service {heir.name} also has {ip} from PureLB, without a common sharing key. Both keep it, "
+                "and no further Service can share it. To move this Service to another address: "
+                f"{service.re_evaluate_command}"
+            )
+            yield Event("AddressInUse", message)
+            continue
         try:
             check(service, ip, table)
         except WaitError as error:

@@ -133,9 +133,12 @@ class AddressSource:
         """Returns the entry that tells nodes how to announce one of this source's addresses."""
         subrange = self.subrange_of(ip)
         length = subrange.length if subrange else self.length
+        # As in PureLB, one node announces a `remote` group's address if that is in a subnet of the nodes.
+        # Otherwise all nodes would respond to ARP for it.
+        is_auto = self.kind == "group" and self.mode == "remote" and subrange is not None
         return Announced(
             ip.address,
-            self.mode,
+            "auto" if is_auto else self.mode,
             subrange.subnet if subrange else "",
             length if length is not None and length <= ip.family.bits else None,
             self.skips_dad and ip.family is Family.V6,

@@ -7,9 +7,11 @@ import json
 import pytest
 
 from ring.address import format_address
+from weaveipam.daemon.kubernetes.check.address_comparison import is_duplicate
 from weaveipam.daemon.kubernetes.check.address_users import uses_of_pod, uses_of_service
 from weaveipam.kube.client import Object
 from weaveipam.kube.pod_addresses import NETWORK_STATUS
+from weaveipam.kube.service_status import INHERITED, RECORD
 
 
 def pod(name: str = "web", about: Object | None = None, status: Object | None = None) -> Object:
@@ -81,3 +83,14 @@ def test_services_with_one_sharing_key_are_one_user() -> None:
     a, b, c = (use.user for name, key in keys.items() for use in uses_of_service(service(name, key)))
 
     assert a == b != c
+
+
+def test_services_may_share_an_address_from_purelb_without_a_key() -> None:
+    """An address is no duplicate if the controller has recorded it as inherited for all its Services."""
+    items = [service(name, {}) for name in "abc"]
+    for item, reason in zip(items, (INHERITED, INHERITED, "Assigned"), strict=True):
+        item["status"]["conditions"] = [{"type": RECORD, "reason": reason}]
+
+    uses = [use for item in items for use in uses_of_service(item)]
+
+    assert (is_duplicate(uses[:2]), is_duplicate(uses)) == (False, True)

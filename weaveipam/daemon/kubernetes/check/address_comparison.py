@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from ring.address import Family, Range, meeting, subtract, union
@@ -35,9 +35,9 @@ class Suspect(NamedTuple):
     """Whether the address is allocated or reserved."""
 
 
-def is_duplicate(uses: Iterable[Use]) -> bool:
+def is_duplicate(uses: Collection[Use]) -> bool:
     """Returns whether these uses of one address conflict, that is, whether they may not share it."""
-    return len({use.user for use in uses}) > 1
+    return len({use.user for use in uses}) > 1 and not all(use.is_inherited for use in uses)
 
 
 class AddressComparison:

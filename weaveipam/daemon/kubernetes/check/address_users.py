@@ -9,8 +9,9 @@ from typing import NamedTuple
 
 from ring.address import Family, parse_address
 from weaveipam.kube.client import PODS, Client, Object
+from weaveipam.kube.objects import condition_of
 from weaveipam.kube.pod_addresses import addresses_of, has_current_addresses
-from weaveipam.kube.service_status import SERVICES
+from weaveipam.kube.service_status import INHERITED, RECORD, SERVICES
 
 PAGE = 100
 """
@@ -36,6 +37,8 @@ class Use(NamedTuple):
     """The network attachment of a secondary interface; empty for a pod's primary addresses."""
     shared_as: str = ""
     """The VM of a pod, or the sharing key of a Service. Uses with the same value may share an address."""
+    is_inherited: bool = False
+    """Whether a Service has the address from PureLB, under which it may have shared it without a key."""
 
     @property
     def user(self) -> tuple[bool, str]:
@@ -73,9 +76,11 @@ def uses_of_service(service: Object) -> list[Use]:
     annotations = sorted((metadata.get("annotations") or {}).items())
     key = next((f"key {text}" for name, text in annotations if text and name.endswith(_SHARING_SUFFIXES)), "")
     name, uses = f"{metadata['namespace']}/{metadata['name']}", []
+    is_inherited = condition_of(service, RECORD).get("reason") == INHERITED
     for ingress in ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ():
         with suppress(ValueError):  # this ingress has only a host name
-            uses.append(Use(*parse_address(ingress.get("ip", "")), name, is_service=True, shared_as=key))
+            address = parse_address(ingress.get("ip", ""))
+            uses.append(Use(*address, name, is_service=True, shared_as=key, is_inherited=is_inherited))
     return uses
 
 

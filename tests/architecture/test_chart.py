@@ -106,7 +106,7 @@ SWITCHES = {
         "presets/monitoring",
         "presets/keys",
     ],
-    f"--set=podNetwork.enabled=false,grpc.enabled=true {NETBOX}": [*DAEMONS_ONLY, "grpc", "netbox"],
+    f"--set=podNetwork.enabled=false,grpc.enabled=true {NETBOX}": [*DAEMONS_ONLY, "addon/grpc", "netbox"],
 }
 """Options of Helm, and the paths in deploy/ that a user of kubectl applies for the same result."""
 
@@ -297,6 +297,17 @@ def test_all_containers_use_the_image(options: str) -> None:
         (container["image"], container["imagePullPolicy"]) for container in containers(objects).values()
     }
     assert all(pod["spec"]["imagePullSecrets"] == [{"name": "login"}] for pod in pods(objects).values())
+
+
+def test_a_network_policy_guards_the_grpc_server_of_an_add_on() -> None:
+    """The server cannot recognize the pods of another pod network, so it must not check their namespace."""
+    objects = template("--set=podNetwork.enabled=false,grpc.enabled=true,grpc.namespaces={a,b}")
+
+    assert ["grpc", "--insecure-nephio=[::]:9999"] == containers(objects)["grpc"]["args"]
+    policy = objects["NetworkPolicy", "weaveipam-grpc"]["spec"]
+    assert policy["podSelector"] == objects["Deployment", "weaveipam-grpc"]["spec"]["selector"]
+    ((clients,),) = (rule["from"] for rule in policy["ingress"])
+    assert [["a", "b"]] == [it["values"] for it in clients["namespaceSelector"]["matchExpressions"]]
 
 
 def test_settings_reach_their_objects() -> None:

@@ -148,6 +148,7 @@ netbox:
 grpc:
   enabled: false
   # Only pods in these namespaces may call the server.
+  # Another pod network must enforce NetworkPolicies for that.
   namespaces: [nephio-system]
 
 monitoring:

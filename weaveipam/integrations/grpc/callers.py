@@ -43,9 +43,14 @@ class Callers:
             return
         address = address_of(peer)
         label_sets = await self._labels_at(address)
-        if not label_sets or not all(
-            "pod" in labels and labels.get("namespace") in self._namespaces for labels in label_sets
-        ):
+        if not label_sets:
+            detail = (
+                f"weaveipam has not allocated {address}, so the client's namespace is unknown. Beside "
+                "another pod network, replace --nephio-namespace of `weaveipam grpc` with a NetworkPolicy, "
+                "as deploy/addon/grpc does."
+            )
+            raise RefusedError(UNAUTHORIZED, detail)
+        if not all("pod" in labels and labels.get("namespace") in self._namespaces for labels in label_sets):
             detail = (
                 f"{address} is not a pod in the namespace {' or '.join(self._namespaces)}. Specify the "
                 "client's namespace with --nephio-namespace of `weaveipam grpc`."

@@ -322,6 +322,37 @@ def test_a_wrong_config_map_is_an_error(site: Site, table: str, said: str) -> No
     assert said in site.run("--from-k8s-ipam", "-", typed=json.dumps(config_map).encode(), status=1).stderr
 
 
+def test_imported_claims_keep_what_k8s_ipam_gave_them(site: Site) -> None:
+    """An imported address stays, with a note, until the field that k8s-ipam ignored is edited."""
+    network, gateway = {"net": "a"}, {"nephio.org/gateway": "true"}
+    routes = {
+        "10.0.0.0/8": ("all", "aggregate", "NetworkInstance", {}),
+        "10.0.0.0/24": ("lan", "network", "IPClaim", network),
+        "10.0.0.0/32": ("lan", "network", "IPClaim", network | gateway),
+        "10.0.0.1/32": ("host", "network", "IPClaim", {}),
+    }
+    table = {
+        cidr: {
+            "nephio.org/nsn-name": name,
+            "nephio.org/prefix-kind": kind,
+            "nephio.org/owner-gvk": f"{owner}.v1alpha1.ipam.resource.nephio.org",
+            **labels,
+        }
+        for cidr, (name, kind, owner, labels) in routes.items()
+    }
+    metadata = {"name": f"ipam-{site.instance}"}
+    config_map = {"kind": "ConfigMap", "metadata": metadata, "data": {"data": yaml.safe_dump(table)}}
+    site.run("--from-k8s-ipam", "-", typed=json.dumps(config_map).encode())
+    put("lan.yaml", site.claim("lan", createPrefix=True, prefixLength=24, labels=network | gateway))
+    put("host.yaml", site.claim("host", selector={"matchLabels": network}, index=7))
+
+    for _ in range(2):
+        assert "which ignored spec.index" in site.run("--adopt", ".").stderr
+        assert status_of("host.yaml") == {"prefix": "10.0.0.1/24", "gateway": "10.0.0.0"}
+    put("host.yaml", site.claim("host", selector={"matchLabels": network}, index=8))
+    assert site.rows("--adopt", ".")["host"]["prefix"] == "10.0.0.8/24"
+
+
 def test_a_pipe_gets_the_filled_text(site: Site) -> None:
     """The same input gives the same output. A retired IPAllocation gets its own field too."""
     old = site.claim("old").replace("IPClaim", "IPAllocation").replace(".resource.", ".")

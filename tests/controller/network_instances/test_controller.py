@@ -28,7 +28,7 @@ from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.kube.access import from_kubeconfig
-from weaveipam.kube.client import Client, Kind, NotFoundError, Object
+from weaveipam.kube.client import EVENTS, Client, Kind, NotFoundError, Object
 from weaveipam.kube.objects import condition_of
 
 pytestmark = pytest.mark.slow
@@ -394,3 +394,34 @@ async def test_files_in_any_order(plans: Plans) -> None:
     await plans.has("host", "10.0.0.2/24")
     await plans.delete(PREFIXES, "late")
     assert not status_prefix(await plans.waits("host", "No prefix of kind network exists"))
+
+
+async def test_claims_keep_what_k8s_ipam_gave_them(plans: Plans) -> None:
+    """Inherited addresses survive a rebuild of the store, until the field that they contradict is edited."""
+    await plans.stop()
+    await plans.add(instance("old", "10.0.0.0/8", "fd00::/32"))
+    inherited = {
+        "10.0.0.255/24": claim("old", "lan", createPrefix=True, prefixLength=24, labels=NET | GATEWAY),
+        "10.0.0.1/24": claim("old", "first", NET),
+        "10.0.0.2/24": claim("old", "indexed", NET, index=7),
+        "10.0.0.3/24": claim("old", "family", NET, addressFamily="ipv6"),
+    }
+    for text, item in inherited.items():
+        await plans.add(item)
+        status = {"status": {"prefix": text}}
+        await plans.client.patch(CLAIMS, item["metadata"]["name"], status, SPACE, part="status")
+    kept = {"first": "10.0.0.1", "indexed": "10.0.0.2", "family": "10.0.0.3"}
+
+    for number in (4, 5):
+        await plans.add(claim("old", f"new-{number}", NET))
+        await plans.start(is_private=True)
+        await plans.has(f"new-{number}", f"10.0.0.{number}/24")
+        assert plans.addresses().items() >= kept.items()
+        await plans.stop()
+
+    assert (await plans.item(CLAIMS, "first"))["status"]["gateway"] == "10.0.0.0"
+    warned = {it["involvedObject"]["name"] for it in await plans.items(EVENTS) if it["reason"] == "Inherited"}
+    assert warned == {"lan", "indexed", "family"}
+    await plans.change(CLAIMS, "indexed", spec={"index": 8})
+    await plans.start()
+    await plans.has("indexed", "10.0.0.8/24")

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from weaveipam.integrations.nephio import values
-from weaveipam.integrations.nephio.documents import read_names
+from weaveipam.integrations.nephio import inheritance, values
+from weaveipam.integrations.nephio.documents import read_claim, read_names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.values import InstanceName, Owner
 from weaveipam.kube.client import Kind, Object
@@ -30,6 +30,8 @@ CLAIMED_AS = "weaveipam.io/claimed-as"
 """The annotation with an object's `ClaimId`. It is written before claiming, so that no claim can leak."""
 LAST_PREFIX = "weaveipam.io/last-prefix"
 """The annotation with the prefix that an object has lost, and gets back if possible."""
+INHERITED = "weaveipam.io/inherited"
+"""The annotation with the mark of the prefix that k8s-ipam allocated to an object (see `inheritance`)."""
 FIRST_VERSION = "weaveipam.io/first-version"
 """The annotation with the first `resourceVersion` seen, which orders objects created in the same second."""
 
@@ -120,7 +122,20 @@ def claim_metadata(item: Object, claim_id: ClaimId) -> dict[str, Any]:
     annotations = with_annotation(item, CLAIMED_AS, json.dumps(claim_id))["annotations"]
     if recorded_id(item) is None:
         annotations[FIRST_VERSION] = item["metadata"]["resourceVersion"]
+        if mark := _inherited_mark(item):
+            annotations[INHERITED] = mark
     return {"annotations": annotations, "finalizers": finalizers}
+
+
+def _inherited_mark(item: Object) -> str:
+    """Returns the mark for the prefix in a status that k8s-ipam wrote, or else an empty string."""
+    if "observedGeneration" in condition_of(item, "Ready"):  # k8s-ipam does not write this field
+        return ""
+    with suppress(PlanError):
+        claim = read_claim({**item, "status": {"prefix": status_prefix(item)}})
+        if claim.hint:
+            return inheritance.mark_of(claim, inheritance.block_of(claim, claim.hint))
+    return ""
 
 
 def ready_status(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.network_instances import objects
-from weaveipam.controller.network_instances.objects import CLAIMS, LAST_PREFIX, ClaimId
+from weaveipam.controller.network_instances.objects import CLAIMS, INHERITED, LAST_PREFIX, ClaimId
 from weaveipam.integrations.nephio.documents import read_claim
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.planner import Planner
@@ -28,7 +28,8 @@ from weaveipam.kube.workqueue import RetryError
 def claim_of(item: Object) -> Claim:
     """Returns an object's claim, with its last prefix as the hint. Raises `PlanError` if it is invalid."""
     hint = objects.status_prefix(item) or objects.annotation(item, LAST_PREFIX)
-    return read_claim({**item, "status": {"prefix": hint}})
+    claim = read_claim({**item, "status": {"prefix": hint}})
+    return replace(claim, mark=objects.annotation(item, INHERITED))
 
 
 def valid_claim_of(item: Object | None) -> Claim | None:
@@ -61,6 +62,8 @@ class ObjectWriter:
         if is_new:
             event = Event("Claimed", f"It has {holding.prefix} in {holding.instance}.", is_warning=False)
             await self._record(item, event)
+        if holding.warning:
+            await self._record(item, Event("Inherited", holding.warning))
 
     async def report_waiting(self, item: Object, holding: Holding | None, error: PlanError) -> None:
         """Writes why an IPPrefix or IPClaim is not ready, and the prefix that it still holds, if any."""

@@ -15,12 +15,13 @@ This module performs no I/O, and reports rejections as PlanError.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from ipaddress import ip_network
 
 from ring.address import Range, blocks, subtract
 from weaveipam.core.protocol.nesting import ADDRESS_PARENTS, ADDRESS_SOURCES, PARENTS, PrefixKind
 from weaveipam.core.protocol.selectors import Operator, Selector
-from weaveipam.integrations.nephio import names
+from weaveipam.integrations.nephio import inheritance, names
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order, range_of
 from weaveipam.integrations.nephio.values import GATEWAY_LABEL, NAME_LABEL, Block, Claim, Holding, Query
@@ -205,6 +206,8 @@ def satisfies(plan: InstancePlan, claim: Claim, block: Block) -> bool:
     """Returns whether a block or address satisfies a claim, so that the claim may keep or regain it."""
     if claim.static is not None:
         return block == (claim.static.network if claim.is_prefix else ip_network(claim.static.ip))
+    if inheritance.is_inherited(claim, block):
+        claim = replace(claim, family=None, index=None)
     length = block.max_prefixlen if claim.length is None else claim.length
     if block.prefixlen != length or claim.family not in {None, block.version}:
         return False
@@ -218,6 +221,26 @@ def satisfies(plan: InstancePlan, claim: Claim, block: Block) -> bool:
         claim.index in {None, (int(block[0]) - int(prefix.block[0])) // block.num_addresses}
         for prefix in selected
     )
+
+
+def explain_inheritance(plan: InstancePlan, claim: Claim, block: Block) -> str:
+    """Returns the warning for a claim that has a block only because it is inherited, or an empty string."""
+    if not inheritance.is_inherited(claim, block):
+        return ""
+    if satisfies(plan, claim, block) and not satisfies(plan, replace(claim, mark=""), block):
+        fields = {"spec.index": claim.index, "spec.addressFamily": claim.family}
+        ignored = " and ".join(name for name, value in fields.items() if value is not None)
+        kept = block if claim.is_prefix else block[0]
+        return (
+            f"It keeps {kept} from k8s-ipam, which ignored {ignored}. Remove that from the claim, or "
+            "recreate the claim to get what it requests."
+        )
+    if claim.is_prefix and (prefix := plan.at(block)) and prefix.own_gateway == block[0]:
+        return (
+            f"It keeps the gateway {block[0]} from k8s-ipam, although that is the network address. To change "
+            f"the gateway, move the label {GATEWAY_LABEL} to the claim of an address."
+        )
+    return ""
 
 
 def selected_addresses(plan: InstancePlan, claim: Claim, statics: Iterable[Address]) -> list[Ip]:

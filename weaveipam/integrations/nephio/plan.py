@@ -51,12 +51,13 @@ class PlanPrefix:
         The address that a network prefix reserves for itself, or None.
 
         For a prefix that was written as 10.0.1.1/24, this is 10.0.1.1. A prefix that was written without host
-        bits reserves its first usable address, but only if it has the gateway label.
+        bits reserves its first usable address, but only if it has the gateway label. If k8s-ipam has made the
+        network address the gateway, the host part is stored as 0.
         """
         if self.kind is not PrefixKind.NETWORK or self.block.num_addresses <= 2:  # noqa: PLR2004 - a point-to-point link
             return None
-        host = int(self.labels.get(names.HOST, 0))
-        if 0 < host < self.block.num_addresses - 1:
+        host = int(self.labels.get(names.HOST, -1))
+        if 0 <= host < self.block.num_addresses - 1:
             return self.block[host]
         return self.block[1] if self.labels.get(GATEWAY_LABEL) == "true" else None
 

@@ -16,14 +16,16 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
+from ipaddress import ip_interface
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from weaveipam.client.errors import DaemonError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason as Refusal
-from weaveipam.integrations.nephio import addresses, names, placement, prefixes
+from weaveipam.integrations.nephio import addresses, inheritance, names, placement, prefixes
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, PlanPrefix
 from weaveipam.integrations.nephio.preview import Preview
@@ -206,6 +208,7 @@ class Planner:
         )
 
     async def _fits(self, plan: InstancePlan, claim: Claim, current: PlanPrefix | Address) -> bool:
+        claim = inheritance.with_stored_mark(claim, current.block, current.labels)
         if isinstance(current, PlanPrefix):
             return prefixes.fits(plan, claim, current)
         return await addresses.fits(self._store, plan, claim, current)
@@ -239,6 +242,10 @@ class Planner:
         # local daemon would then refuse to allocate that key again.
         current = await self._find_current(plan, claim.owner, must_be_complete=is_known)
         labels = names.stored_labels(claim.labels) | names.owner_labels(claim.owner)
+        if current is not None:
+            claim = inheritance.with_stored_mark(claim, current.block, current.labels)
+        if claim.stores_mark:
+            labels[names.INHERITED] = claim.mark
         if ttl_s is not None and (current is None or names.EXPIRES in current.labels):
             await store.start_timer(claim.instance, claim.owner, ttl_s)
             labels[names.EXPIRES] = "true"
@@ -247,7 +254,12 @@ class Planner:
                 return await self._replace(plan, claim, labels, current)
             await self._release(plan, current)
             current = None
-        return await self._store_claim(plan, claim, labels, current)
+        holding = await self._store_claim(plan, claim, labels, current)
+        if not claim.mark:
+            return holding
+        block = inheritance.block_of(claim, ip_interface(holding.prefix))
+        warning = placement.explain_inheritance(await store.plan(claim.instance), claim, block)
+        return replace(holding, warning=warning)
 
     async def _check(self, claim: Claim) -> None:
         plan = await self._store.plan(claim.instance)

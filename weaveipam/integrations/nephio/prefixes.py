@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from weaveipam.integrations.nephio import names, placement
+from weaveipam.integrations.nephio import inheritance, names, placement
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import InstancePlan, PlanPrefix
 from weaveipam.integrations.nephio.store import PlanStore
-from weaveipam.integrations.nephio.values import Block, Claim
+from weaveipam.integrations.nephio.values import GATEWAY_LABEL, Block, Claim
 
 
 def fits(plan: InstancePlan, claim: Claim, current: PlanPrefix) -> bool:
@@ -34,6 +34,8 @@ def desired_prefix(
     stored = dict(labels)
     if claim.static is not None and (host := int(claim.static.ip) - int(block[0])):
         stored[names.HOST] = str(host)
+    elif claim.labels.get(GATEWAY_LABEL) == "true" and inheritance.is_inherited(claim, block):
+        stored[names.HOST] = "0"
     if current is not None and names.GATEWAY in current.labels:
         stored[names.GATEWAY] = current.labels[names.GATEWAY]
     return PlanPrefix(names.pool_of(claim.instance, claim.owner), claim.kind, block, stored)

@@ -200,7 +200,7 @@ class PlanStore:
         """Creates the pool for a prefix, or replaces it if `exists` is set."""
         table = _pool_definition(instance, prefix.pool, prefix.block, prefix.labels)
         table |= {"kind": prefix.kind.value, "order": "sequential"}
-        if prefix.own_gateway:
+        if prefix.own_gateway and prefix.own_gateway != prefix.block[0]:
             table["gateway"] = str(prefix.own_gateway)
         elif prefix.own_address:
             table["exclude"] = [str(prefix.own_address)]

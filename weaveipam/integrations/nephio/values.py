@@ -97,6 +97,10 @@ class Claim:
     selector: Selector = field(default_factory=Selector)
     hint: Interface | None = None
     """The claim's previous address or prefix, which it gets back if that still matches and is free."""
+    mark: str = ""
+    """The mark of the allocation that the claim has from k8s-ipam, if any (see `inheritance`)."""
+    stores_mark: bool = False
+    """Whether the daemons store the mark, because the claim's client does not."""
     may_be_outermost: bool = False
     """Whether the claim is for a top-level aggregate, which needs no parent prefix."""
 
@@ -134,6 +138,8 @@ class Holding:
     """The value for `status.gateway`, if there is a gateway."""
     parents_digest: str = ""
     """A hash of the enclosing prefixes, which is used only to detect changes to them."""
+    warning: str = field(default="", compare=False)
+    """How an allocation from k8s-ipam differs from what the claim requests, if it does."""
 
     @property
     def status(self) -> dict[str, str]:

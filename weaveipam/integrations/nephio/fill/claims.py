@@ -142,6 +142,8 @@ class Filler:
             else:
                 resource.outcome = "kept" if previous else "allocated"
             resource.problem, resource.fields = None, holding.status
+            if holding.warning:
+                self._notes.append(f"{resource.where}: {claim.owner}: {holding.warning}")
         return False
 
 

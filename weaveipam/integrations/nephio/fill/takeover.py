@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from ipaddress import ip_interface, ip_network
 from typing import Any
 
@@ -21,11 +22,20 @@ from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.fields import DocumentFields
 from weaveipam.integrations.nephio.fill.resources import Checkout, Resource, unwrap_lists
 from weaveipam.integrations.nephio.fill.tree import TextError, parse
+from weaveipam.integrations.nephio.inheritance import IMPORTED
 from weaveipam.integrations.nephio.names import subnet_name
 from weaveipam.integrations.nephio.placement import KIND_LABEL
 from weaveipam.integrations.nephio.plan import order
 from weaveipam.integrations.nephio.planner import Planner
-from weaveipam.integrations.nephio.values import CLAIM, GROUP, NAME_LABEL, VERSION, Block, Instance
+from weaveipam.integrations.nephio.values import (
+    CLAIM,
+    GATEWAY_LABEL,
+    GROUP,
+    NAME_LABEL,
+    VERSION,
+    Block,
+    Instance,
+)
 
 NAME_PREFIX = "ipam-"
 _NAMESPACE_LABEL = "nephio.org/nsn-namespace"
@@ -75,7 +85,7 @@ async def take_over(checkout: Checkout, planner: Planner) -> None:
                 await planner.create_instance(Instance(claim.instance))
                 created.add(claim.instance)
             existing = await planner.lookup(claim.instance, claim.owner)
-            holding = existing or await planner.claim(claim)
+            holding = existing or await planner.claim(replace(claim, mark=IMPORTED, stores_mark=True))
         except PlanError as error:
             if error.reason is Reason.UNAVAILABLE:
                 raise
@@ -128,7 +138,9 @@ def _specs(routes: Routes, blocks: list[Block]) -> Iterator[tuple[Block, dict[st
     # For a network prefix such as 10.0.1.1/24, k8s-ipam also stores single-address routes: for the first and
     # last addresses, and for 10.0.1.1 itself. These belong to the same claim.
     inner = [block for block in others if block.num_addresses == 1 and block[0] in first]
-    host = next((block for block in inner if block[0] not in {first[0], first[-1]}), first)
+    hosts = [block for block in inner if block[0] not in {first[0], first[-1]}]
+    gateways = [block for block in inner if block[0] == first[0] and GATEWAY_LABEL in routes[block]]
+    host = next(iter(hosts or gateways), first)
     if first.num_addresses > 1:
         yield first, {"prefix": f"{host[0]}/{first.prefixlen}", "createPrefix": True, "labels": routes[host]}
     else:

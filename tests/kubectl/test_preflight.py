@@ -290,6 +290,20 @@ def test_k3s_whose_servicelb_was_disabled_first(user: Operator) -> None:
 
 
 @pytest.mark.slow
+def test_only_the_allocator_of_purelb_must_be_stopped(user: Operator) -> None:
+    """PureLB's agents keep announcing during the installation, but two allocators must never run."""
+    allocator = daemon_set("allocator", "ghcr.io/purelb/purelb/allocator:v0.17.0") | {"kind": "Deployment"}
+    user.create(node(ready=True), daemon_set("lbnodeagent"), allocator)
+    command, report = user.preflight("services", 4)
+    assert ("", True) == (command, "Deployment kube-system/allocator to 0" in " ".join(report.split()))
+
+    user.run("kubectl -n kube-system scale deployment allocator --replicas 0")
+    command, report = user.preflight("services")
+    assert "helm install" in command
+    assert '"Migrate from PureLB"' in " ".join(report.split())
+
+
+@pytest.mark.slow
 def test_nodes_that_report_one_address(user: Operator) -> None:
     """As with Vagrant, the kubelets need `--node-ip`. The address of a dead node may be reused."""
     dead = node(name="dead")

@@ -821,13 +821,23 @@ class Cluster:
     @cached_property
     def metallb_controller(self) -> str:
         """The Deployment of MetalLB's controller as `NAMESPACE/NAME`, unless it is stopped."""
-        for item in self.reader.items("deployments", "--all-namespaces"):
+        return self._find_deployment("controller", "metallb")
+
+    @cached_property
+    def purelb_allocator(self) -> str:
+        """The Deployment of PureLB's allocator as `NAMESPACE/NAME`, unless it is stopped."""
+        return self._find_deployment("allocator", "purelb")
+
+    @cached_property
+    def _deployments(self) -> list[Object]:
+        return self.reader.items("deployments", "--all-namespaces")
+
+    def _find_deployment(self, container_name: str, product: str) -> str:
+        """Returns a running Deployment with this container, whose image or settings name the product."""
+        for item in self._deployments:
             for container in item["spec"]["template"]["spec"]["containers"]:
-                if (
-                    item["spec"]["replicas"]
-                    and container["name"] == "controller"
-                    and "metallb" in container["image"]
-                ):
+                is_product = product in str(container).lower()
+                if item["spec"]["replicas"] and container["name"] == container_name and is_product:
                     return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
         return ""
 
@@ -842,7 +852,7 @@ class Cluster:
         products = {
             # FRR-K8s is in MetalLB's registry too, but has no speaker.
             "MetalLB": self.runs("metallb", "speaker") or bool(self.metallb_controller),
-            "PureLB": self.runs("lbnodeagent"),
+            "PureLB": self.runs("lbnodeagent") or bool(self.purelb_allocator),
             "kube-vip": any(map(is_true, kube_vip)),
             "ServiceLB": is_bundled or is_true(self.server_flag("enable-servicelb")) or self.runs("svclb"),
             "Cilium's LB-IPAM": has_lb_ipam
@@ -1083,10 +1093,17 @@ def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
     for name in cluster.load_balancers:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
-        if name == "PureLB":
-            plan.refuse(f"{served} weaveipam would allocate from the same service groups. Follow {guide}")
+        if name == "PureLB" and cluster.purelb_allocator:
+            plan.refuse(
+                f"{served} weaveipam would allocate from the same service groups. Scale the Deployment "
+                f"{cluster.purelb_allocator} to 0 replicas, and follow {guide}"
+            )
+        elif name == "PureLB" and "deployments" in cluster.reader.forbidden:
+            plan.refuse("Get permission to list Deployments, which show whether PureLB's allocator runs.")
         elif plan.service_ranges:
             plan.refuse(f"{served} Omit --service-range, and follow {guide}")
+        elif name == "PureLB":
+            plan.notes.append(f"PureLB's agents still run. Stop them after the installation, as in {guide}")
         elif not cluster.has_service_pools:
             plan.notes.append(
                 f"{served} These values add no pool, so they change no address. Before you create a pool, "

@@ -208,10 +208,17 @@ def _choose_announcers(cluster: Cluster, plan: Plan) -> None:
 def _name_migrations(cluster: Cluster, plan: Plan) -> None:
     for name in cluster.load_balancers:
         served, guide = f"LoadBalancer Services are served by {name}.", f'"{MIGRATIONS[name]}" in the manual.'
-        if name == "PureLB":
-            plan.refuse(f"{served} weaveipam would allocate from the same service groups. Follow {guide}")
+        if name == "PureLB" and cluster.purelb_allocator:
+            plan.refuse(
+                f"{served} weaveipam would allocate from the same service groups. Scale the Deployment "
+                f"{cluster.purelb_allocator} to 0 replicas, and follow {guide}"
+            )
+        elif name == "PureLB" and "deployments" in cluster.reader.forbidden:
+            plan.refuse("Get permission to list Deployments, which show whether PureLB's allocator runs.")
         elif plan.service_ranges:
             plan.refuse(f"{served} Omit --service-range, and follow {guide}")
+        elif name == "PureLB":
+            plan.notes.append(f"PureLB's agents still run. Stop them after the installation, as in {guide}")
         elif not cluster.has_service_pools:
             plan.notes.append(
                 f"{served} These values add no pool, so they change no address. Before you create a pool, "

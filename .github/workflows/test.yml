@@ -1,4 +1,5 @@
-# Runs the checks and the quick tests without root or Kubernetes. A release also runs all of `.ci/run`.
+# Runs the checks and the quick tests without root, and the quick start on kind.
+# A release also runs all of `.ci/run`.
 name: test
 
 on:
@@ -38,3 +39,19 @@ jobs:
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make check
       - run: make test
+
+  # The runner has Docker, kind, kubectl and Helm.
+  quick-start:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Run the commands of docs/quick-start.md for kind
+        shell: bash
+        run: |
+          awk '/^## / { skip = /k3d/ } /^```$/ { code = 0 } code && !skip; /^```sh$/ { code = 1 }' \
+            docs/quick-start.md > steps.sh
+          bash -euxo pipefail steps.sh | tee output
+          grep -x hello output

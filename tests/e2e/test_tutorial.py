@@ -104,11 +104,3 @@ def test_every_command_prints_what_the_page_shows(shell: Shell) -> None:
             shell.run(block)
 
     assert shell.run('ls "$TMPDIR"; jobs') == ""
-
-
-def test_the_daemon_of_the_readme(shell: Shell) -> None:
-    """The README's commands start a daemon, which allocates an address."""
-    blocks = BLOCK.findall((PAGE.parents[1] / "README.md").read_text())
-    (commands,) = (text for _, text in blocks if "weaveipam agent" in text)
-
-    assert re.search(r"10\.32\.0\.[1-9]", shell.run(commands.replace("7001", str(free_port()))))

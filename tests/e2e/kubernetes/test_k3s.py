@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from pathlib import Path
 
 import pytest
 
-from simulations.testbeds.kubernetes import disruption_check, image, observe
+from simulations.testbeds.kubernetes import disruption_check, dockerfile, image, observe
 from simulations.testbeds.waiting import wait_until
 from support.chart import needs_helm
 from support.k3s import K3sUser, user_of_k3s
-from support.kubernetes_page import K3S_PAGE, PATIENCE_S, pods_reach_each_other, sections
+from support.kubernetes_page import K3S_PAGE, PATIENCE_S, ROOT, pods_reach_each_other, sections
 from support.live_migration import POLICY, WEB_SERVERS, follow
 from support.product_images import packaged
 from support.supplied import supplied
@@ -58,6 +59,24 @@ def assert_webhook_works(user: K3sUser) -> None:
     )
     create = f"kubectl create --dry-run=server -f - 2>&1 <<< '{INVALID_POOL}'"
     user.repeat(f"{create} | grep 'denied the request'")
+
+
+def test_the_quick_start_of_the_readme(tmp_path: Path) -> None:
+    """The commands work on a K3s server, with the result of `make image` in place of `docker build`."""
+    if reason := dockerfile.why_not_built():
+        pytest.skip(reason)
+    with user_of_k3s(tmp_path, 1, image="") as user:
+        user.on_servers(STEPS["Replace ServiceLB on K3s"][0])
+        checkout = user.cluster.layout.directory / "checkout"
+        shutil.copytree(ROOT / "deploy", checkout / "deploy")
+        for path in (dockerfile.ARCHIVE, packaged("helm")):
+            shutil.copy(path, checkout)
+        docker = f'docker() {{ [ "$1" = build ] || cat {dockerfile.ARCHIVE.name}; }}'
+        steps = [f"cd {checkout}; PATH=$PWD:$PATH; {docker}", *sections(ROOT / "README.md")["Quick start"]]
+
+        assert user.cluster.run(user.nodes[0], "\n".join(steps)).endswith("\nhello\n")
+        user.reach("192.0.2.200")
+        user.repeat(CHECK)
 
 
 def test_servicelb_is_replaced_on_three_servers(tmp_path: Path) -> None:

@@ -138,12 +138,12 @@ class Observer:
             for name, machine in world.machines.items()
         }
         rings = [view.rings for view in states.values() if view is not None and view.serving]
-        # Draw only one daemon's rings, because there can be thousands of daemons and they rarely differ.
-        largest_rings = max(rings, key=lambda ring_runs: sum(map(len, ring_runs.values())), default={})
+        if self._is_small:  # each side of a partition knows only its own transfers
+            drawn = [copy for index, copy in enumerate(rings) if copy not in rings[:index]]
+        else:  # there can be thousands of daemons, and their rings rarely differ
+            drawn = [max(rings, key=lambda ring_runs: sum(map(len, ring_runs.values())), default={})]
         refused = sum(world.failures.values())
-        self.samples.take(
-            world.now, states, [largest_rings], world.network.sent_bytes, world.allocation_count, refused
-        )
+        self.samples.take(world.now, states, drawn, world.network.sent_bytes, world.allocation_count, refused)
 
     def _reachability(self) -> dict[str, frozenset[str]]:
         """Returns, for each running machine, the running machines that it can reach in both directions."""

@@ -317,10 +317,10 @@ class Cluster:
         return self.reader.items("deployments", "--all-namespaces")
 
     def _find_deployment(self, container_name: str, product: str) -> str:
-        """Returns a running Deployment with this container, whose image or settings name the product."""
+        """Returns a running Deployment with this container, whose image or environment names the product."""
         for item in self._deployments:
             for container in item["spec"]["template"]["spec"]["containers"]:
-                is_product = product in str(container).lower()
+                is_product = product in f"{container['image']} {container.get('env')}".lower()
                 if item["spec"]["replicas"] and container["name"] == container_name and is_product:
                     return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
         return ""

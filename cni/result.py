@@ -17,6 +17,7 @@ from cni.gateways import link_settings
 from cni.ipam import Ipam, Route
 from cni.netconf import SINGLE_ADDRESS_VERSIONS, VERSIONS, Network
 from ring.address import Family, format_address
+from weaveipam.config.pool_definition import DnsDefinition
 from weaveipam.config.pool_printer import attributes_table
 from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
 
@@ -38,7 +39,7 @@ def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: All
         attributes_table(attributes)
         for attributes in (dns, *(assigned.attributes for assigned in allocation.client_addresses))
     )
-    dns_settings: dict[str, Any] = next((table["dns"] for table in tables if "dns" in table), {})
+    dns_settings = next((table["dns"] for table in tables if "dns" in table), DnsDefinition())
     if dns_settings or network.version < "1.0.0":
         result["dns"] = dns_settings
     return json.dumps(result, indent=4).encode()

@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
+from weaveipam.config.pool_definition import DnsDefinition, PoolDefinition, RangeOptions
 from weaveipam.config.pool_printer import pool_table
-from weaveipam.config.pool_settings import RANGE_SETTINGS, SETTINGS, Setting, Type
+from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS, Setting, Type
 from weaveipam.config.pools import parse_pool
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -47,7 +48,7 @@ def test_a_setting_is_printed_as_it_was_read(setting: Setting) -> None:
     needed = {"services": "local"} if setting.key.startswith(("service_", "announcer_", "fast_")) else {}
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], **needed, setting.key: value})
 
-    assert value == pool_table(pool)[setting.key]
+    assert value == pool_table(pool).get(setting.key)
 
 
 @pytest.mark.slow
@@ -75,3 +76,10 @@ def test_a_changed_file_is_found_and_written_again(tmp_path: Path) -> None:
     assert (1, f"out of date: {GENERATED[1]}. Run `make generate`\n") == (ran.returncode, ran.stderr)
     assert 0 == generate(tmp_path).returncode
     assert right == page.read_text()
+
+
+def test_definition_types_have_every_setting() -> None:
+    """The types that mypy checks have exactly the keys that the parser accepts."""
+    assert SETTINGS.keys() == PoolDefinition.__annotations__.keys()
+    assert {setting.key for setting in RANGE_SETTINGS} == RangeOptions.__annotations__.keys()
+    assert {setting.key for setting in DNS_SETTINGS} == DnsDefinition.__annotations__.keys()

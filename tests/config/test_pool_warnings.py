@@ -10,7 +10,7 @@ import pytest
 from weaveipam.config.config import load
 from weaveipam.config.pool_warnings import node_in_pool
 
-LAN = {"name": "lan", "ranges": ["192.0.2.0/24", {"range": "2001:db8::/64", "prefix_length": 48}]}
+LAN: Any = {"name": "lan", "ranges": ["192.0.2.0/24", {"range": "2001:db8::/64", "prefix_length": 48}]}
 
 
 def warning(endpoint: str, state: str = "alive", **settings: Any) -> str:

@@ -83,6 +83,8 @@ def records(*hints: Any) -> dict[str, Schema]:
     """Returns the schemas of all `TypedDict`s that occur in these type annotations, by name."""
     schemas: dict[str, Schema] = {}
     for hint in hints:
+        if get_origin(hint) is Annotated and isinstance(get_args(hint)[1], responses.Named):
+            continue  # its schema comes from another source
         if is_typeddict(hint):
             schemas |= {hint.__name__: _record_schema(hint), **records(*hint.__annotations__.values())}
         schemas |= records(*get_args(hint))

@@ -20,6 +20,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_address, parse_address
+from weaveipam.config.pool_definition import RangeOptions
 from weaveipam.config.range_drafts import Draft, cidr_length, has_edges, link_of, overlapping, written_of
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NAMES, Pool, PoolRange, is_default
@@ -238,9 +239,7 @@ class _ExistingGateways:
                     yield format_address(part.family, part.gateway), draft
 
 
-def gateway_entries(
-    ranges: Sequence[PoolRange], *, subnets: bool
-) -> tuple[dict[str, Any], list[dict[str, Any]]]:
+def gateway_entries(ranges: Sequence[PoolRange], *, subnets: bool) -> tuple[RangeOptions, list[RangeOptions]]:
     """
     Returns the `gateway` settings that reproduce these ranges: one table for the pool, and one per range.
 
@@ -251,7 +250,7 @@ def gateway_entries(
     for part in ranges:
         links.setdefault(_link_key(part), []).append(part)
     omittable = {link: _can_omit_gateway(link_ranges, subnets=subnets) for link, link_ranges in links.items()}
-    entries: list[dict[str, Any]] = []
+    entries: list[RangeOptions] = []
     for part in ranges:
         omit_none, omit_default = omittable[_link_key(part)]
         if part.gateway is None:

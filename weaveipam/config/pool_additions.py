@@ -11,8 +11,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_address, format_range, format_ranges, parse_range, subtract
+from weaveipam.config.pool_definition import RangeOptions, range_tables
 from weaveipam.config.pool_printer import attributes_table
-from weaveipam.config.range_drafts import cidr_length, link_of, overlapping, range_tables
+from weaveipam.config.range_drafts import cidr_length, link_of, overlapping
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import Pool, PoolRange
@@ -59,7 +60,9 @@ def with_additions(pool: Pool, table: _Values, additions: _Values) -> dict[str, 
     # `parse_pool` appends these pool-level lists to those of the ranges that contain the addresses.
     lists = {key: value for key in ("exclude", "reserve") if (value := own.pop(key, None))}
     lists |= {ADDITIONS[key]: [text for text, _, _ in added[key]] for key in ADDITIONS if added[key]}
-    entries = {parse_range(entry["range"]): entry for entry in range_tables(table["ranges"])}
+    entries: dict[tuple[Family, Range], _Values] = {
+        parse_range(entry["range"]): entry for entry in range_tables(table["ranges"])
+    }
     for text, family, addresses in added["add_ranges"]:
         if (family, addresses) in entries:
             entries[family, addresses] = _without_reset({**entries[family, addresses], **own})
@@ -129,7 +132,7 @@ def _shares_link(part: PoolRange, addresses: Range) -> bool:
     return link_of(part.family, part.range.start, part.prefix_length).covers(addresses)
 
 
-def _link_settings(part: PoolRange) -> dict[str, Any]:
+def _link_settings(part: PoolRange) -> RangeOptions:
     """Returns the settings that put a new range on an existing range's link, whose gateway it then gets."""
     if part.prefix_length < part.family.bits:
         return {"prefix_length": part.prefix_length}

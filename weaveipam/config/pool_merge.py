@@ -9,23 +9,23 @@ were removed from the file.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_ranges, meeting, parse_range, subtract, union
 from weaveipam.config.gateways import gateway_entries
+from weaveipam.config.pool_definition import ADDRESS_LISTS, RangeDefinition, RangeOptions, range_tables
 from weaveipam.config.pool_patch import MERGED_KEYS
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.pools import has_subnets, parse_pool
-from weaveipam.config.range_drafts import cidr_length, overlapping, range_tables, written_of
+from weaveipam.config.range_drafts import cidr_length, overlapping, written_of
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import Pool, PoolRange
 from weaveipam.core.protocol.wording import listed
 
 _Values: TypeAlias = Mapping[str, Any]
 _FamilyRange: TypeAlias = tuple[Family, Range]
-_ADDRESS_SETS = ("exclude", "reserve")
 
 
 def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values]) -> Pool:
@@ -44,7 +44,8 @@ def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values
     tables = (settings, *former_tables)
     # Pool-level settings: start from the file, and keep the existing values that no version of it has set.
     merged = {key: value for key, value in settings.items() if key != "ranges"}
-    for key, value in pool_table(current).items():
+    current_table: _Values = pool_table(current)
+    for key, value in current_table.items():
         if key in MERGED_KEYS:
             removed = {name for table in former_tables for name in table.get(key, {})}
             remaining = {name: entry for name, entry in value.items() if name not in removed}
@@ -64,7 +65,7 @@ def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values
         }
         for entry, family_range in _range_entries(settings)
     ]
-    for key in _ADDRESS_SETS:
+    for key in ADDRESS_LISTS:
         if kept := _kept_addresses(current, key, tables):
             merged[key] = [*_texts(settings.get(key)), *kept]
     return parse_pool(merged, current)
@@ -75,7 +76,7 @@ def describe_kept(merged: Pool, settings: _Values) -> str:
     entries = (settings, *range_tables(settings["ranges"]))
     return "; ".join(
         f"{key} also keeps {listed(kept)}, which the file lacks. To free that, use pool change --{key}"
-        for key in _ADDRESS_SETS
+        for key in ADDRESS_LISTS
         if any(key in entry for entry in entries) and (kept := _kept_addresses(merged, key, [settings]))
     )
 
@@ -87,7 +88,9 @@ def _kept_addresses(current: Pool, key: str, tables: Sequence[_Values]) -> list[
     `tables` are the pool's table in the file, and then its former tables. Addresses outside the ranges of the
     first table are omitted.
     """
-    entries = (entry for table in tables for entry in (table, *range_tables(table["ranges"])))
+    entries: Iterable[_Values] = (
+        entry for table in tables for entry in (table, *range_tables(table["ranges"]))
+    )
     in_file = [parse_range(text) for entry in entries for text in _texts(entry.get(key))]
     ranges = [family_range for _, family_range in _range_entries(tables[0])]
     kept: list[str] = []
@@ -104,7 +107,7 @@ def _texts(value: str | Sequence[str] | None) -> Sequence[str]:
     return [value] if isinstance(value, str) else value or ()
 
 
-def _range_entries(table: _Values) -> list[tuple[dict[str, Any], _FamilyRange]]:
+def _range_entries(table: _Values) -> list[tuple[RangeDefinition, _FamilyRange]]:
     """Returns the settings and the addresses of each range in a pool's table."""
     return [(entry, parse_range(entry["range"])) for entry in range_tables(table["ranges"])]
 
@@ -146,7 +149,7 @@ class _ExistingSettings:
         """Returns the existing values of the settings `keys` for the range `family_range`, as a table."""
         family, new_range = family_range
         parts = overlapping(self._ranges, family, new_range)
-        settings: dict[str, Any] = {"dns": self._dns} if self._dns else {}
+        settings: RangeOptions = {"dns": self._dns} if self._dns else {}
         if parts:  # if several existing ranges overlap it, the first takes precedence
             settings = {**attributes_table(parts[0].attributes), **_link_entry(parts[0], new_range)}
             if gateway := self._gateways.get((family, parts[0].range)):
@@ -154,9 +157,9 @@ class _ExistingSettings:
         return {key: value for key, value in settings.items() if key in keys}
 
 
-def _link_entry(part: PoolRange, addresses: Range) -> dict[str, Any]:
+def _link_entry(part: PoolRange, addresses: Range) -> RangeOptions:
     """Returns the subnet settings that a new range inherits from an existing range that it overlaps."""
-    settings: dict[str, Any] = {}
+    settings: RangeOptions = {}
     length = cidr_length(part.family, part.range)
     implied_length = part.family.bits if length is None else length
     if part.range == addresses or part.prefix_length != implied_length:  # otherwise the new range implies it

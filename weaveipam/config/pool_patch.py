@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaveipam.config.pool_additions import require_gateways, split_additions, with_additions
+from weaveipam.config.pool_definition import range_tables
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import NON_SUBNET_KINDS, parse_pool
-from weaveipam.config.range_drafts import range_tables
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import Pool
 
@@ -48,8 +48,8 @@ def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
     # The defaults of a range depend on `services`. If the patch changes that setting, convert the pool with
     # the new defaults, so that the table explicitly states every value that would otherwise change.
     subnets = current.kind not in NON_SUBNET_KINDS and not settings.get("services", current.services)
-    table = pool_table(current, subnets=subnets)
-    ranges = range_tables(table["ranges"])
+    table: dict[str, Any] = {**pool_table(current, subnets=subnets)}
+    ranges: Sequence[Mapping[str, Any]] = range_tables(table["ranges"])
     settings, additions = split_additions({**settings, "name": current.name})
     if settings.get("ranges") is None:
         settings.pop("ranges", None)

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import cast
 
 from ring.address import format_address, format_range
 from weaveipam.config.gateways import gateway_entries
+from weaveipam.config.pool_definition import (
+    ADDRESS_LISTS,
+    AttributeOptions,
+    DnsDefinition,
+    PoolDefinition,
+    RangeDefinition,
+    RangeOptions,
+)
 from weaveipam.config.pool_settings import RANGE_SETTINGS, SETTINGS
 from weaveipam.config.pools import has_subnets
 from weaveipam.config.range_drafts import cidr_length, written_of
@@ -22,7 +29,7 @@ from weaveipam.core.protocol.values import (
 _POOL_LEVEL_SETTINGS = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
 
 
-def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
+def pool_table(pool: Pool, *, subnets: bool | None = None) -> PoolDefinition:
     """
     Returns a pool's table as an operator would write it, omitting default values.
 
@@ -53,15 +60,15 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> dict[str, Any]:
         "block_size": [f"/{block.prefix_length}" for block in pool.block_size],
         "preallocate": preallocated,
     }
-    table = {}
+    table: dict[str, object] = {}
     for key, setting in _POOL_LEVEL_SETTINGS.items():
         value = converted[key] if key in converted else getattr(pool, setting.attribute)
         if value not in (setting.default, "", (), [], {}):
             table[key] = list(value) if isinstance(value, tuple) else value
-    return table | gateway
+    return cast("PoolDefinition", table | gateway)  # a test compares its keys with `SETTINGS`
 
 
-def with_real_mode(table: dict[str, Any]) -> dict[str, Any]:
+def with_real_mode(table: PoolDefinition) -> PoolDefinition:
     """
     Returns a pool's table with the mode `layer2` in place of `local` and `LAYER2_LABEL`.
 
@@ -71,13 +78,14 @@ def with_real_mode(table: dict[str, Any]) -> dict[str, Any]:
     marker = labels.pop(LAYER2_LABEL, None)
     if marker is None:
         return table
-    result = {key: value for key, value in table.items() if key != "labels"}
+    result = table.copy()
+    del result["labels"]
     if (table.get("services"), marker) == ("local", "true"):
         result["services"] = "layer2"
     return {**result, "labels": labels} if labels else result
 
 
-def _range_entry(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) -> str | dict[str, Any]:
+def _range_entry(part: PoolRange, gateway: RangeOptions, *, subnets: bool) -> str | RangeDefinition:
     """
     Returns the table of a range, or just its addresses as a string if it has no settings.
 
@@ -87,36 +95,41 @@ def _range_entry(part: PoolRange, gateway: Mapping[str, Any], *, subnets: bool) 
         subnets: Whether the pool's CIDRs are subnets, for which `set_aside` is on by default.
     """
     length = cidr_length(part.family, part.range)
-    table: dict[str, Any] = {}
+    table: RangeOptions = {}
     if part.prefix_length != (part.family.bits if length is None else length):
         table["prefix_length"] = part.prefix_length
     table |= gateway
     written = written_of(part)
-    if written.set_aside not in (None, length is not None and subnets):
+    if written.set_aside is not None and written.set_aside != (length is not None and subnets):
         table["set_aside"] = written.set_aside
-    for key, ranges in (("exclude", written.exclude), ("reserve", written.reserve)):
+    for key, ranges in zip(ADDRESS_LISTS, (written.exclude, written.reserve), strict=True):
         if ranges:
             table[key] = [format_range(part.family, addresses) for addresses in ranges]
     if part.attributes != NO_ATTRIBUTES:
-        table |= attributes_table(part.attributes)
+        table = {**table, **attributes_table(part.attributes)}
     text = format_range(part.family, part.range)
     return {"range": text, **table} if table else text
 
 
-def attributes_table(attributes: Attributes) -> dict[str, Any]:
+def attributes_table(attributes: Attributes) -> AttributeOptions:
     """Returns the DNS, route and VLAN settings of a range as a table, omitting empty ones."""
     if attributes == NO_ATTRIBUTES:  # a fast path for the common case, because a pool can have many ranges
         return {}
-    dns = {
-        "nameservers": list(attributes.nameservers),
-        "domain": attributes.domain,
-        "search": list(attributes.search),
-        "options": list(attributes.resolver_options),
-    }
-    dns = {key: value for key, value in dns.items() if value}
-    routes = [
-        {"dst": route.destination, **({"gw": route.gateway} if route.gateway else {})}
-        for route in attributes.routes
-    ]
-    table = {"dns": dns, "routes": routes, "vlan": attributes.vlan}
-    return {key: value for key, value in table.items() if value}
+    dns: DnsDefinition = {}
+    if attributes.nameservers:
+        dns["nameservers"] = list(attributes.nameservers)
+    if attributes.domain:
+        dns["domain"] = attributes.domain
+    if attributes.search:
+        dns["search"] = list(attributes.search)
+    if attributes.resolver_options:
+        dns["options"] = list(attributes.resolver_options)
+    table: AttributeOptions = {"dns": dns} if dns else {}
+    if attributes.routes:
+        table["routes"] = [
+            {"dst": route.destination, "gw": route.gateway} if route.gateway else {"dst": route.destination}
+            for route in attributes.routes
+        ]
+    if attributes.vlan:
+        table["vlan"] = attributes.vlan
+    return table

@@ -6,11 +6,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ring.address import parse_address, parse_range
+from weaveipam.config.pool_definition import PoolDefinition, range_tables
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 
 
-def ignored_settings(table: Mapping[str, Any]) -> str:
+def ignored_settings(table: PoolDefinition) -> str:
     """
     Returns a warning if per-node blocks override a pool's gateway or prefix length, and otherwise "".
 
@@ -18,9 +19,12 @@ def ignored_settings(table: Mapping[str, Any]) -> str:
     """
     if not table.get("per_node"):
         return ""
-    entries = [part for part in table["ranges"] if not isinstance(part, str)]
+    entries = range_tables(table["ranges"])
     settings = {
-        f"{key} {part[key]}" for part in entries for key in ("gateway", "prefix_length") if part.get(key)
+        f"{key} {value}"
+        for part in entries
+        for key in ("gateway", "prefix_length")
+        if (value := part.get(key))
     }
     if not settings:
         return ""
@@ -31,7 +35,7 @@ def ignored_settings(table: Mapping[str, Any]) -> str:
     )
 
 
-def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]]) -> str:
+def node_in_pool(table: PoolDefinition, members: Iterable[Mapping[str, Any]]) -> str:
     """
     Returns a warning if pods could get a node's own IP address from a pool, and otherwise an empty string.
 
@@ -48,7 +52,7 @@ def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]])
         or table.get("network", DEFAULT_NETWORK) != DEFAULT_NETWORK
     ):
         return ""
-    ranges = [parse_range(part if isinstance(part, str) else part["range"]) for part in table["ranges"]]
+    ranges = [parse_range(part["range"]) for part in range_tables(table["ranges"])]
     for member in members:
         host = member["endpoint"].rpartition(":")[0].strip("[]")
         try:

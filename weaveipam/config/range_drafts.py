@@ -15,7 +15,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from ring.address import Family, Range, format_range, parse_cidr, parse_range, subtract, union
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, PoolRange, RangeSettings, is_default
@@ -160,12 +160,6 @@ def overlapping(ranges: Sequence[R], family: Family, addresses: Range) -> Sequen
     low = bisect_right(ranges, (family, addresses.start), key=lambda part: (part.family, part.range.stop))
     high = bisect_left(ranges, (family, addresses.stop), key=lambda part: (part.family, part.range.start))
     return ranges[low:high]
-
-
-def range_tables(ranges: str | Sequence[str | dict[str, Any]]) -> list[dict[str, Any]]:
-    """Normalizes a pool's `ranges` setting to a list of tables, expanding ranges that are plain strings."""
-    entries = [ranges] if isinstance(ranges, str) else ranges
-    return [{"range": entry} if isinstance(entry, str) else entry for entry in entries]
 
 
 def link_of(family: Family, address: int, length: int) -> Range:

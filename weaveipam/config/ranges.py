@@ -26,8 +26,9 @@ from ring.address import (
     union,
 )
 from weaveipam.config.gateways import Address, gateways_in, set_gateways
+from weaveipam.config.pool_definition import range_tables
 from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS
-from weaveipam.config.range_drafts import Draft, cidr_length, compact, overlapping, parse_draft, range_tables
+from weaveipam.config.range_drafts import Draft, cidr_length, compact, overlapping, parse_draft
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 

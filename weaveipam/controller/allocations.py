@@ -33,10 +33,11 @@ from weaveipam.client.errors import (
     RefusedError,
 )
 from weaveipam.client.results import Allocation
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pools.spec import Table, network_of_pool, ranges_of
+from weaveipam.controller.pools.spec import network_of_pool, ranges_of
 from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 from weaveipam.core.protocol.wording import IN_USE_ADVICE
@@ -344,7 +345,7 @@ class DaemonAllocations:
             await self.refresh_pools()
             wanted = self._needed_addresses()
             self._source_pools.clear()
-            networks: dict[str, dict[str, Table]] = {
+            networks: dict[str, dict[str, PoolDefinition]] = {
                 network: {} for network in (DEFAULT_NETWORK, *wanted, *sorted(self._unneeded_networks))
             }
             for name, table in self._pools.tables.items():
@@ -358,7 +359,9 @@ class DaemonAllocations:
             if refusals:
                 raise refusals[0]
 
-    async def _sync_network(self, network: str, tables: Mapping[str, Table], unpooled: AddressSet) -> None:
+    async def _sync_network(
+        self, network: str, tables: Mapping[str, PoolDefinition], unpooled: AddressSet
+    ) -> None:
         """
         Does the work of `sync_pools` for one network.
 
@@ -411,9 +414,9 @@ class DaemonAllocations:
 
     async def _write_pool(self, pool: str, network: str, ranges: AddressSet) -> None:
         """Writes a pool that only serves requests for a specific address, and that excludes no address."""
-        table = {
+        table: PoolDefinition = {
             "name": pool,
-            "ranges": texts_of(ranges),
+            "ranges": [*texts_of(ranges)],
             "labels": {MANAGED_BY_LABEL: self._name},
             "manual": True,
             "gateway": "none",
@@ -437,10 +440,10 @@ def _parse_allocation(allocation: Allocation) -> KeyAllocation:
     return KeyAllocation(ip, allocation.node or "", allocation.network)
 
 
-def _ranges(table: Table) -> AddressSet:
+def _ranges(table: PoolDefinition) -> AddressSet:
     return address_set(ranges_of(table))
 
 
-def _managed_by(table: Table) -> str:
+def _managed_by(table: PoolDefinition) -> str:
     """Returns the name of the controller that created a pool, or an empty string if none did."""
     return str((table.get("labels") or {}).get(MANAGED_BY_LABEL, ""))

@@ -24,10 +24,11 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pool_printer import with_real_mode
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.log import Log
-from weaveipam.controller.pools.spec import Table, camel, usable_in
+from weaveipam.controller.pools.spec import camel, usable_in
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.nephio.names import MANAGED
@@ -72,7 +73,7 @@ class PoolCache:
         """The cluster's ID. Empty until the daemon has been ready once."""
         self.members = (0, 0)
         """The number of live members, and the number of known members."""
-        self.tables: dict[str, Table] = {}
+        self.tables: dict[str, PoolDefinition] = {}
         """The table of each pool, by name. A table remains the same object until its pool changes."""
         self._draining: dict[tuple[str, Origin], AddressSet] = {}
         """The addresses that are being removed from each pool, by pool name and origin of the change."""
@@ -93,7 +94,7 @@ class PoolCache:
         """
         self._position = ALL_POOLS
         """The position in the daemon's sequence of pool changes from which the next refresh continues."""
-        self._fetched: dict[str, Table] = {}
+        self._fetched: dict[str, PoolDefinition] = {}
         """The tables as last fetched from the daemon. Unlike `tables`, this does not reflect local writes."""
         self._unconfirmed: set[str] = set()
         """Pools that were written through this cache, until a later refresh has confirmed their state."""
@@ -229,7 +230,7 @@ class PoolCache:
         changed = [name for name in settled if self._store(name, self._fetched.get(name))]
         return list(dict.fromkeys(invalidated + changed))
 
-    async def put(self, name: str, table: Table) -> None:
+    async def put(self, name: str, table: PoolDefinition) -> None:
         """Replaces all settings of a pool, or creates the pool and its network if the pool does not exist."""
         before = self.tables.get(name)
         if before is not None:
@@ -240,7 +241,7 @@ class PoolCache:
             return
         await self.create(table)
 
-    async def create(self, table: Table) -> None:
+    async def create(self, table: PoolDefinition) -> None:
         """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
             await self._daemon.create_network(table["network"], wait=CONSENSUS_TIMEOUT_S)
@@ -271,7 +272,7 @@ class PoolCache:
         if self._store(name, plain(pool.settings) if pool else None):
             self._notify([name])
 
-    def _store(self, name: str, table: Table | None) -> bool:
+    def _store(self, name: str, table: PoolDefinition | None) -> bool:
         """Stores a table, or removes it if `table` is None. Returns whether anything changed."""
         table = table and with_real_mode(table)
         if table == self.tables.get(name):

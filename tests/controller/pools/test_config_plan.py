@@ -7,26 +7,27 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import address_set
 from weaveipam.controller.pools.config_plan import Drain, plan
-from weaveipam.controller.pools.spec import Table, ranges_of, reserved_in
+from weaveipam.controller.pools.spec import ranges_of, reserved_in
 
 FIRST, WIDE, SECOND, IPV6 = "10.32.0.0/24", "10.32.0.0/23", "10.33.0.0/24", "fd00::/64"
 
 
-def pool(*ranges: str, **settings: Any) -> Table:
+def pool(*ranges: str, **settings: Any) -> PoolDefinition:
     """The table of a new pool."""
     return pool_table(parse_pool({"name": "pods", "ranges": [*ranges], **settings}))
 
 
-def stored(current: Table, table: Table) -> Table:
+def stored(current: PoolDefinition, table: PoolDefinition) -> PoolDefinition:
     """The pool after a daemon has replaced it."""
     return pool_table(parse_pool(table, parse_pool(current)))
 
 
-def changed(current: Table, *configs: Table) -> Table:
+def changed(current: PoolDefinition, *configs: PoolDefinition) -> PoolDefinition:
     """The pool after some configurations, of which the first was applied. Ranges drain until the end."""
     drain = Drain()
     for applied, wanted in zip(configs, (*configs[1:], configs[-1]), strict=True):
@@ -52,7 +53,7 @@ SERVICES = tuple(
 
 
 @given(st.one_of(*(st.lists(st.sampled_from(some), min_size=1, max_size=5) for some in (CONFIGS, SERVICES))))
-def test_without_other_edits_the_last_configuration_counts(configs: list[Table]) -> None:
+def test_without_other_edits_the_last_configuration_counts(configs: list[PoolDefinition]) -> None:
     """Without other edits, a pool matches the last configuration, whichever ranges drained in between."""
     assert configs[-1] == changed(configs[0], *configs)
 

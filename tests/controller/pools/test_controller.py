@@ -25,12 +25,12 @@ from simulations.testbeds.waiting import async_wait_until
 from support.daemon_clients import Counting
 from support.loopback import own_place
 from support.manager import ManagerRun, managing
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.manager import RETRY_S, Manager
 from weaveipam.controller.pool_cache import PoolCache
 from weaveipam.controller.pools.controller import register
 from weaveipam.controller.pools.deletion import POOLS, WHEN_UNUSED
 from weaveipam.controller.pools.reservations import RESERVATIONS
-from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.values import DIGEST_LABEL
 from weaveipam.kube.access import from_kubeconfig
@@ -334,7 +334,7 @@ async def test_a_pool_works_while_its_change_waits(
 class OvertakenPools(PoolCache):
     """Pools that a command changes just before each change of the controller reaches the daemon."""
 
-    async def put(self, name: str, table: Table) -> None:
+    async def put(self, name: str, table: PoolDefinition) -> None:
         """Sets the cooldown as a command does, reads the pools, and then makes the change."""
         await self._daemon.update_pool(name, cooldown=6)
         await self.refresh()

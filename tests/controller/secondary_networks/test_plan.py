@@ -9,6 +9,7 @@ import pytest
 from cni.nad import read_nad
 from ring.address import parse_address
 from support.cluster_objects import attachment_definition
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pools.derived import extend_ranges
@@ -29,17 +30,17 @@ def nad(name: str = "lan", **ipam: Any) -> Nad:
     return Nad("shop", name, *read_nad(attachment_definition(f"shop/{name}", cniVersion="1.0.0", ipam=ipam)))
 
 
-def pool(ranges: str = "10.0.0.30-10.0.0.40", name: str = "p", **more: Any) -> dict[str, Any]:
+def pool(ranges: str = "10.0.0.30-10.0.0.40", name: str = "p", **more: Any) -> Any:
     """A manual pool, by default for the first part of `WHOLE`."""
     return {"name": name, "ranges": [ranges], "manual": True} | more
 
 
-def layout_of(nads: list[Nad], *pools: dict[str, Any]) -> Layout:
+def layout_of(nads: list[Nad], *pools: PoolDefinition) -> Layout:
     """The layout in which exactly the networks of these pools exist."""
     return Layout(nads, {it["name"]: it for it in pools}, {it.get("network", "default") for it in pools})
 
 
-def plan(nads: list[Nad], *pools: dict[str, Any], has_whereabouts: bool = False) -> tuple[str, ...]:
+def plan(nads: list[Nad], *pools: PoolDefinition, has_whereabouts: bool = False) -> tuple[str, ...]:
     """For the first NAD: the pool, its network and its new ranges, if any; then the reasons of events."""
     planner = Planner(layout_of(nads, *pools), has_whereabouts=has_whereabouts)
     missing, events = planner.plan(nads[0])

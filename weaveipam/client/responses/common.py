@@ -6,6 +6,8 @@ The docstrings of the `TypedDict` classes become the descriptions in `openapi.js
 
 from typing import Annotated, Any, NamedTuple, NotRequired, TypeAlias, TypedDict
 
+from weaveipam.config import pool_definition
+
 
 class OneOf(NamedTuple):
     """An annotation that lists a type's allowed values in the OpenAPI schema."""
@@ -28,9 +30,9 @@ class Named(NamedTuple):
 Time: TypeAlias = Annotated[str, Format("date-time")]
 Family: TypeAlias = Annotated[int, OneOf((4, 6))]
 MemberState: TypeAlias = Annotated[str, OneOf(("alive", "suspect", "dead", "left"))]
-PoolDefinition: TypeAlias = Annotated[dict[str, Any], Named("PoolDefinition")]
-Dns: TypeAlias = Annotated[dict[str, Any], Named("Dns")]
-Route: TypeAlias = Annotated[dict[str, Any], Named("Route")]
+PoolDefinition: TypeAlias = Annotated[pool_definition.PoolDefinition, Named("PoolDefinition")]
+Dns: TypeAlias = Annotated[pool_definition.DnsDefinition, Named("Dns")]
+Route: TypeAlias = Annotated[pool_definition.RouteDefinition, Named("Route")]
 OpenApi: TypeAlias = Annotated[dict[str, Any], Named("OpenApi")]
 
 

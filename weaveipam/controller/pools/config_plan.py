@@ -14,15 +14,16 @@ it, just as kubectl removes an entry that a user has edited. This module perform
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeAlias, cast
 
+from weaveipam.config.pool_definition import ADDRESS_LISTS, PoolDefinition, RangeOptions, range_tables
 from weaveipam.config.pool_patch import MERGED_KEYS
-from weaveipam.config.range_drafts import range_tables
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
-from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
-_SETS = ("exclude", "reserve")
+_Settings: TypeAlias = dict[str, Any]
+"""Some settings of a pool or a range, which are merged key by key, whatever their types."""
+
 _INHERITED = ("gateway", "dns", "routes", "vlan")
 """The settings that a range keeps when it is resized."""
 _CANNOT_DRAIN = ("per_node", "limit", "kind")
@@ -40,7 +41,7 @@ class Drain(NamedTuple):
     """The pool's ranges that will be removed, unless the configuration contains them."""
     reserved: Sequence[str] = ()
     """The addresses that are reserved only because they are draining."""
-    former: Sequence[Table] = ()
+    former: Sequence[PoolDefinition] = ()
     """
     Earlier configurations that contained the draining ranges, oldest first.
 
@@ -60,9 +61,9 @@ class Plan(NamedTuple):
     The tables have not been validated. An empty table means that the pool does not exist.
     """
 
-    now: Table
+    now: PoolDefinition
     """The pool during the drain. It equals `final` if nothing has to drain."""
-    final: Table
+    final: PoolDefinition
     """The pool once none of the addresses in `leaving` are in use."""
     leaving: AddressSet
     """The addresses that have to drain."""
@@ -75,15 +76,15 @@ class Plan(NamedTuple):
 class _PoolParts(NamedTuple):
     """A pool table, split into the parts that are merged separately."""
 
-    settings: Table
+    settings: _Settings
     """The settings of the pool as a whole."""
-    ranges: dict[str, Table]
+    ranges: dict[str, _Settings]
     """The settings of each range, by the range's text."""
     sets: dict[str, AddressSet]
     """The addresses in `exclude` and in `reserve`, across all ranges."""
 
 
-def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
+def plan(current: PoolDefinition, applied: PoolDefinition, wanted: PoolDefinition, drain: Drain) -> Plan:
     """
     Plans the change of one pool. Each table has the format of `pool_table`, or is empty for no pool.
 
@@ -96,7 +97,7 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     live, old, new = map(_split_table, (current, applied, wanted))
     if not current:
         # A pool that a user has deleted is only recreated if its configuration has changed.
-        created = {} if wanted == applied else _build_table(new)
+        created: PoolDefinition = {} if wanted == applied else _build_table(new)
         return Plan(created, created, AddressSet(), Drain(), [*new.ranges] if created else [])
     # Find the ranges to remove. Their addresses must drain, unless a remaining or new range covers them.
     dropped = address_set(old.ranges) - address_set(new.ranges)
@@ -108,7 +109,10 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     leaving = address_set(removed) - address_set(ranges)
     # The previous plan's reservations are not the user's, so leave them out of the merge.
     live.sets["reserve"] -= address_set(drain.reserved)
-    sets = {key: _merge_address_set(live.sets[key], old.sets[key], new.sets[key], leaving) for key in _SETS}
+    sets: dict[str, AddressSet] = {
+        key: _merge_address_set(live.sets[key], old.sets[key], new.sets[key], leaving)
+        for key in ADDRESS_LISTS
+    }
     settings = _merge_settings(live.settings, old.settings, new.settings) if wanted else live.settings
     if "block_size" in settings:  # a family that is draining still needs its block size
         settings["block_size"] = live.settings.get("block_size", {}) | settings["block_size"]
@@ -133,11 +137,13 @@ def _with_former(old: _PoolParts, former: _PoolParts, draining: Sequence[str]) -
     """Returns the last applied configuration, plus an earlier one's settings for the draining ranges."""
     ranges = {text: entry for text, entry in former.ranges.items() if text in draining}
     others = address_set(former.ranges) - (address_set(draining) - address_set(old.ranges))
-    sets = {key: old.sets[key] | (former.sets[key] - others) for key in _SETS}
+    sets: dict[str, AddressSet] = {key: old.sets[key] | (former.sets[key] - others) for key in ADDRESS_LISTS}
     return _PoolParts(old.settings or former.settings, ranges | old.ranges, sets)
 
 
-def _final_ranges(live: _PoolParts, old: _PoolParts, new: _PoolParts, removed: set[str]) -> dict[str, Table]:
+def _final_ranges(
+    live: _PoolParts, old: _PoolParts, new: _PoolParts, removed: set[str]
+) -> dict[str, _Settings]:
     """Returns the ranges that remain or are added, with their settings."""
     staying = {
         text: _merge_settings(entry, old.ranges.get(text, {}), new.ranges.get(text, {}))
@@ -156,7 +162,7 @@ def _final_ranges(live: _PoolParts, old: _PoolParts, new: _PoolParts, removed: s
     return {text: entry for text, entry in staying.items() if address_set([text]) - covered} | added
 
 
-def _inherited_settings(text: str, live: _PoolParts, old: _PoolParts) -> Table:
+def _inherited_settings(text: str, live: _PoolParts, old: _PoolParts) -> _Settings:
     """Returns the settings that a new range inherits: those that users gave to the range it replaces."""
     addresses = address_set([text])
     former = next((other for other in live.ranges if _overlaps(other, addresses)), "")
@@ -164,7 +170,9 @@ def _inherited_settings(text: str, live: _PoolParts, old: _PoolParts) -> Table:
     return {key: entry[key] for key in _INHERITED if key in entry and entry[key] != configured.get(key)}
 
 
-def _ranges_during_drain(draining: Mapping[str, Table], ranges: Mapping[str, Table]) -> dict[str, Table]:
+def _ranges_during_drain(
+    draining: Mapping[str, _Settings], ranges: Mapping[str, _Settings]
+) -> dict[str, _Settings]:
     """Returns the draining ranges, plus the parts of the final ranges that do not overlap them."""
     draining_addresses, entries = address_set(draining), dict(draining)
     for text, entry in ranges.items():
@@ -173,7 +181,7 @@ def _ranges_during_drain(draining: Mapping[str, Table], ranges: Mapping[str, Tab
     return entries
 
 
-def _merge_settings(live: Table, old: Table, new: Table) -> Table:
+def _merge_settings(live: _Settings, old: _Settings, new: _Settings) -> _Settings:
     """Returns the `live` settings with the differences between `old` and `new` applied."""
     merged = dict(live)
     for key in {**old, **new}:
@@ -194,7 +202,7 @@ def _merge_address_set(live: AddressSet, old: AddressSet, new: AddressSet, leavi
     return (live - removed) | added
 
 
-def _split_table(table: Table) -> _PoolParts:
+def _split_table(table: PoolDefinition) -> _PoolParts:
     entries = range_tables(table.get("ranges", ()))
     shared = {"gateway": table["gateway"]} if "gateway" in table else {}
     settings = _without_keys(table, ("ranges", "gateway"))
@@ -203,12 +211,12 @@ def _split_table(table: Table) -> _PoolParts:
         settings["block_size"] = dict(zip(families, table["block_size"], strict=False))
     return _PoolParts(
         settings,
-        {entry["range"]: shared | _without_keys(entry, ("range", *_SETS)) for entry in entries},
-        {key: address_set(text for entry in entries for text in entry.get(key, ())) for key in _SETS},
+        {entry["range"]: shared | _without_keys(entry, ("range", *ADDRESS_LISTS)) for entry in entries},
+        {key: address_set(text for entry in entries for text in entry.get(key, ())) for key in ADDRESS_LISTS},
     )
 
 
-def _build_table(parts: _PoolParts) -> Table:
+def _build_table(parts: _PoolParts) -> PoolDefinition:
     """Converts parts back to a table. The table is complete, so that writing it replaces every setting."""
     if not parts.ranges:
         return {}
@@ -220,10 +228,10 @@ def _build_table(parts: _PoolParts) -> Table:
         ]
     ranges = [{"range": text, **entry} for text, entry in parts.ranges.items()]
     defaults = {"network": DEFAULT_NETWORK, "kind": "", "disabled": False}
-    return {**defaults, **parts.settings, **list_settings, "ranges": ranges}
+    return cast("PoolDefinition", {**defaults, **parts.settings, **list_settings, "ranges": ranges})
 
 
-def _without_keys(table: Table, keys: Iterable[str]) -> Table:
+def _without_keys(table: RangeOptions, keys: Iterable[str]) -> _Settings:
     return {key: value for key, value in table.items() if key not in keys}
 
 

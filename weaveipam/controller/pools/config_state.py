@@ -10,8 +10,8 @@ from __future__ import annotations
 import json
 from typing import Self
 
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.pools.config_plan import Drain
-from weaveipam.controller.pools.spec import Table
 from weaveipam.kube.client import CONFIG_MAPS, Client, Object
 from weaveipam.kube.discovery import APPLIED_POOLS
 
@@ -25,7 +25,7 @@ class ConfigState:
         data = source.get("data") or {}
         self.is_known = "applied" in data
         """False until a controller has seen a valid configuration."""
-        self.applied: dict[str, Table] = json.loads(data.get("applied", "{}"))
+        self.applied: dict[str, PoolDefinition] = json.loads(data.get("applied", "{}"))
         """The last applied table of each pool, by pool name."""
         self.drains = {name: Drain(**drain) for name, drain in json.loads(data.get("draining", "{}")).items()}
         """The unfinished drain of each pool, by pool name."""

@@ -13,6 +13,7 @@ from contextlib import suppress
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.config import pools_in
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 from weaveipam.config.pools import parse_pool
@@ -21,7 +22,7 @@ from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
 from weaveipam.controller.pools.reserved_removal import vacate
-from weaveipam.controller.pools.spec import Table, addresses_in, is_same
+from weaveipam.controller.pools.spec import addresses_in, is_same
 from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining_condition, freed_event
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.wording import listed
@@ -101,7 +102,9 @@ class ConfigSync:
             await self._record(item, Event(NOT_APPLIED, _not_applied(state.problems[0]).message))
         return Result(RETRY_S) if conditions or state.problems else DONE
 
-    async def _adopt_first_config(self, item: Object, wanted: Mapping[str, Table]) -> dict[str, Table]:
+    async def _adopt_first_config(
+        self, item: Object, wanted: Mapping[str, PoolDefinition]
+    ) -> dict[str, PoolDefinition]:
         """
         Returns the pools to treat as already applied, when there is no last applied configuration yet.
 
@@ -128,7 +131,7 @@ class ConfigSync:
             raise RetryError
 
     async def _apply(
-        self, item: Object, state: ConfigState, wanted: Mapping[str, Table]
+        self, item: Object, state: ConfigState, wanted: Mapping[str, PoolDefinition]
     ) -> dict[str, Condition]:
         """
         Applies the wanted configuration to the pools, and returns the conditions of unfinished changes.
@@ -176,7 +179,7 @@ class ConfigSync:
         return conditions
 
     async def _begin_change(
-        self, item: Object, state: ConfigState, name: str, pool_plan: Plan, wanted: Table
+        self, item: Object, state: ConfigState, name: str, pool_plan: Plan, wanted: PoolDefinition
     ) -> None:
         """Applies the first step of a plan, which does not have to wait for a range to drain."""
         current = self._pools.tables.get(name)
@@ -222,7 +225,7 @@ class ConfigSync:
         await self._manager.recorder.record(CONFIG_MAPS, item, event)
 
 
-def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
+def _check_plans(tables: Mapping[str, PoolDefinition], plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if a plan is invalid, clashes with another pool, or reverts to the default range."""
     pools = {name: parse_pool(table) for name, table in tables.items()}
     for name, pool_plan in plans.items():
@@ -248,14 +251,14 @@ def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None
         )
 
 
-def _check_pod_pool_remains(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None:
+def _check_pod_pool_remains(tables: Mapping[str, PoolDefinition], plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if the plans would remove the last pool that serves pods."""
     final = {**tables, **{name: pool_plan.final for name, pool_plan in plans.items()}}
     if any(map(_serves_pods, tables.values())) and not any(map(_serves_pods, final.values())):
         raise ConfigError("no pool for pods would be left. Add another one before you remove the last")
 
 
-def _serves_pods(table: Table) -> bool:
+def _serves_pods(table: PoolDefinition) -> bool:
     return bool(table) and not (table.get("manual") or table.get("services"))
 
 

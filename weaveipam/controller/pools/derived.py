@@ -12,12 +12,19 @@ settings* describe the subnet to pods: the gateway, DNS, routes and VLAN. This m
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Literal
 
 from ring.address import format_address, format_range, meeting, parse_range, subtract
+from weaveipam.config.pool_definition import (
+    ADDRESS_LISTS,
+    PoolDefinition,
+    RangeDefinition,
+    RangeOptions,
+    range_tables,
+)
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.range_drafts import link_of, range_tables, written_of
+from weaveipam.config.range_drafts import link_of, written_of
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
-from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
 
 KEEP_LABEL = "weaveipam.io/keep"
@@ -32,17 +39,15 @@ Settings that do not restrict who can use a pool.
 A pool with any other setting must not shrink. If a NAD needed the removed addresses again, they could end up
 in a new pool that lacks the restriction.
 """
-_LINK_SETTINGS = ("gateway", "dns", "routes", "vlan")
-_ADDRESS_LISTS = ("exclude", "reserve")
-"""The keys of a range entry whose values are lists of addresses."""
+_LINK_SETTINGS: tuple[Literal["gateway", "dns", "routes", "vlan"], ...] = ("gateway", "dns", "routes", "vlan")
 
 
-def is_derived(table: Table) -> bool:
+def is_derived(table: PoolDefinition) -> bool:
     """Returns whether a pool table describes a derived pool, like `Pool.is_derived`."""
     return bool(table.get("manual") and (table.get("labels") or {}).get(NAD_NAMESPACE_LABEL))
 
 
-def may_shrink(table: Table) -> bool:
+def may_shrink(table: PoolDefinition) -> bool:
     """
     Returns whether the controller may remove the addresses that no NAD needs from a pool.
 
@@ -56,7 +61,7 @@ def may_shrink(table: Table) -> bool:
     )
 
 
-def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
+def withheld_addresses(table: PoolDefinition, reservations: AddressSet) -> AddressSet:
     """
     Returns the addresses that an operator has excluded, reserved or preallocated, and the pool's gateways.
 
@@ -65,7 +70,7 @@ def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
     """
     entries = range_tables(table["ranges"])
     excluded, reserved = (
-        address_set(text for entry in entries for text in entry.get(key, ())) for key in _ADDRESS_LISTS
+        address_set(text for entry in entries for text in entry.get(key, ())) for key in ADDRESS_LISTS
     )
     pool = parse_pool(table)
     single_addresses = [
@@ -79,18 +84,20 @@ def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
     )
 
 
-def assignable_in(table: Table) -> AddressSet:
+def assignable_in(table: PoolDefinition) -> AddressSet:
     """Returns the addresses of a pool that can be allocated, including the reserved ones."""
     parts = parse_pool(table).ranges
     return union_of(*({part.family: subtract([part.range], part.excluded)} for part in parts))
 
 
-def has_link_settings(table: Table) -> bool:
+def has_link_settings(table: PoolDefinition) -> bool:
     """Returns whether an operator has given a pool settings that pods receive, such as a gateway."""
     return any(entry.get(key) for entry in range_tables(table["ranges"]) for key in _LINK_SETTINGS)
 
 
-def extend_ranges(table: Table, added: AddressSet, reservations: AddressSet) -> list[Table]:
+def extend_ranges(
+    table: PoolDefinition, added: AddressSet, reservations: AddressSet
+) -> list[RangeDefinition]:
     """
     Returns a pool's `ranges` extended by the addresses in `added`.
 
@@ -98,13 +105,13 @@ def extend_ranges(table: Table, added: AddressSet, reservations: AddressSet) -> 
     inherits the settings of an existing range in the same subnet.
     """
     entries = [*_explicit_entries(table)] if table["ranges"] else []
-    gateways = address_set(entry["gateway"] for entry in entries if entry.get("gateway"))
+    gateways = address_set(text for entry in entries if isinstance(text := entry.get("gateway"), str))
     links = [(_link_of(entry), _settings_of(entry)) for entry in entries]
     for family, ranges in added.items():
         for part in ranges:
             new = AddressSet.of(family, part)
-            settings = next((link_settings for link, link_settings in links if new <= link), {})
-            lists = {
+            settings = next((link_settings for link, link_settings in links if new <= link), RangeOptions())
+            lists: RangeOptions = {
                 "exclude": texts_of(new & gateways),
                 "reserve": texts_of(new & reservations),
             }
@@ -114,47 +121,56 @@ def extend_ranges(table: Table, added: AddressSet, reservations: AddressSet) -> 
     return _coalesce(entries)
 
 
-def _coalesce(entries: Iterable[Table]) -> list[Table]:
+def _coalesce(entries: Iterable[RangeDefinition]) -> list[RangeDefinition]:
     """Merges adjacent ranges with equal settings, so that the list does not grow with every edit of a NAD."""
-    groups: dict[str, list[Table]] = {}
+    groups: dict[str, list[RangeDefinition]] = {}
     for entry in entries:
         groups.setdefault(repr((_link_of(entry), entry["set_aside"], _settings_of(entry))), []).append(entry)
-    merged: list[Table] = []
+    merged: list[RangeDefinition] = []
     for group in groups.values():
-        lists = {key: [text for entry in group for text in entry.get(key, ())] for key in _ADDRESS_LISTS}
+        lists: RangeOptions = {}
+        for key in ADDRESS_LISTS:
+            lists[key] = [text for entry in group for text in entry.get(key, ())]
         texts = texts_of(address_set(entry["range"] for entry in group))
         merged += (
-            {**group[0], "range": text} | _restrict_address_lists(lists, address_set([text]))
+            {**group[0], "range": text, **_restrict_address_lists(lists, address_set([text]))}
             for text in texts
         )
     return merged
 
 
-def _settings_of(entry: Table) -> Table:
-    return {key: entry[key] for key in ("prefix_length", *_LINK_SETTINGS) if entry.get(key)}
+def _settings_of(entry: RangeDefinition) -> RangeOptions:
+    settings: RangeOptions = {"prefix_length": entry["prefix_length"]} if entry.get("prefix_length") else {}
+    for key in _LINK_SETTINGS:
+        if entry.get(key):
+            settings[key] = entry[key]
+    return settings
 
 
-def _link_of(entry: Table) -> AddressSet:
+def _link_of(entry: RangeDefinition) -> AddressSet:
     """Returns the subnet of a range, or its whole address family if the range has no prefix length."""
     family, addresses = parse_range(entry["range"])
     return AddressSet.of(family, link_of(family, addresses.start, entry.get("prefix_length", 0)))
 
 
-def restrict_ranges(table: Table, addresses: AddressSet) -> list[Table]:
+def restrict_ranges(table: PoolDefinition, addresses: AddressSet) -> list[RangeDefinition]:
     """Returns a pool's `ranges` restricted to the given addresses, with their settings unchanged."""
     return [
-        {**entry, "range": format_range(family, part)}
-        | _restrict_address_lists(entry, AddressSet.of(family, part))
+        {
+            **entry,
+            "range": format_range(family, part),
+            **_restrict_address_lists(entry, AddressSet.of(family, part)),
+        }
         for entry in _explicit_entries(table)
         for family, (whole,) in address_set([entry["range"]]).items()
         for part in meeting(addresses.get(family, ()), whole)
     ]
 
 
-def _explicit_entries(table: Table) -> Iterator[Table]:
+def _explicit_entries(table: PoolDefinition) -> Iterator[RangeDefinition]:
     """Yields a table's `ranges`, spelling out the defaults that depend on how a range is written."""
     for entry, part in zip(range_tables(table["ranges"]), parse_pool(table).ranges, strict=True):
-        explicit = {**entry, "set_aside": bool(written_of(part).set_aside)}
+        explicit: RangeDefinition = {**entry, "set_aside": bool(written_of(part).set_aside)}
         if explicit["set_aside"]:
             explicit["prefix_length"] = part.prefix_length
         if part.gateway is not None:
@@ -162,6 +178,10 @@ def _explicit_entries(table: Table) -> Iterator[Table]:
         yield explicit
 
 
-def _restrict_address_lists(entry: Table, addresses: AddressSet) -> Table:
+def _restrict_address_lists(entry: RangeOptions, addresses: AddressSet) -> RangeOptions:
     """Returns the `exclude` and `reserve` lists of a range entry, restricted to the given addresses."""
-    return {key: texts_of(address_set(entry[key]) & addresses) for key in _ADDRESS_LISTS if key in entry}
+    lists: RangeOptions = {}
+    for key in ADDRESS_LISTS:
+        if key in entry:
+            lists[key] = texts_of(address_set(entry[key]) & addresses)
+    return lists

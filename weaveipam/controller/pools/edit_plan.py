@@ -12,15 +12,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import address_set, texts_of
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
-from weaveipam.controller.pools.spec import Table, ranges_of
+from weaveipam.controller.pools.spec import ranges_of
 
 
-def plan_edit(current: Table, wanted: Table) -> Plan | None:
+def plan_edit(current: PoolDefinition, wanted: PoolDefinition) -> Plan | None:
     """
     Returns the two-step plan for an edit that removes addresses from a pool.
 
@@ -33,7 +34,7 @@ def plan_edit(current: Table, wanted: Table) -> Plan | None:
     return edit_plan if edit_plan.leaving else None
 
 
-def after_drain(current: Table, spec: Table, draining: Sequence[str]) -> Table:
+def after_drain(current: PoolDefinition, spec: PoolDefinition, draining: Sequence[str]) -> PoolDefinition:
     """Returns the pool as it will be after its drain, including changes made through the CLI meanwhile."""
     if not draining:
         return current
@@ -44,7 +45,7 @@ def after_drain(current: Table, spec: Table, draining: Sequence[str]) -> Table:
         return current
 
 
-def _normalize(current: Table, wanted: Table) -> Table:
+def _normalize(current: PoolDefinition, wanted: PoolDefinition) -> PoolDefinition:
     """Returns `wanted` as a replacement for `current`, in the canonical format of `pool_table`."""
     # WeaveReservations may still cover addresses in a removed range, so drop those from `reserve`.
     reserve = address_set(wanted.get("reserve", ()))

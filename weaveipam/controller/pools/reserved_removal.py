@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.results import Allocation
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pool_cache import user_of
-from weaveipam.controller.pools.spec import Table
 from weaveipam.core.protocol.keys import GATEWAY, is_node_key
 from weaveipam.core.protocol.wording import listed
 
 
-async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> str:
+async def vacate(daemon: InternalClient, pool: PoolDefinition, addresses: AddressSet) -> str:
     """
     Releases the nodes' own allocations among `addresses`, provided that nothing else uses any of them.
 

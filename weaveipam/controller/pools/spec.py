@@ -11,17 +11,18 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, cast
 
 from weaveipam.config.gateways import NO_GATEWAY
+from weaveipam.config.pool_definition import ADDRESS_LISTS, PoolDefinition, RangeDefinition, range_tables
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical
 
-Table: TypeAlias = dict[str, Any]
-"""A pool's settings, in the format that `weaveipam.config.pools` parses."""
+_Spec: TypeAlias = dict[str, Any]
+"""The `spec` of a WeavePool."""
 
 INTEGER_MAX = 2**63 - 1
 """The largest integer in the Kubernetes API. Larger values are written as strings."""
@@ -63,7 +64,7 @@ def pool_name(item: Mapping[str, Any]) -> str:
     return name
 
 
-def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> Table:
+def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> PoolDefinition:
     """
     Converts a WeavePool to a pool table. The table is complete, so that writing it replaces every setting.
 
@@ -86,7 +87,8 @@ def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> Table:
     if reserve := [*table.get("reserve", ()), *reserved]:
         table["reserve"] = reserve
     defaults = {"network": DEFAULT_NETWORK, "kind": "", "disabled": False}
-    return {**defaults, **table, "ranges": ranges, "name": pool_name(item)}
+    # The API server has checked the types against the CRD, which is generated from the same settings.
+    return cast("PoolDefinition", {**defaults, **table, "ranges": ranges, "name": pool_name(item)})
 
 
 def _parse_gateways(text: str) -> str | list[str]:
@@ -94,7 +96,7 @@ def _parse_gateways(text: str) -> str | list[str]:
     return NO_GATEWAY if names == [NO_GATEWAY] else names
 
 
-def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
+def is_same(table: PoolDefinition, current: Pool, *, exactly: bool = False) -> bool:
     """
     Returns whether a pool already has the settings in a table. An invalid table counts as different.
 
@@ -108,7 +110,7 @@ def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
     return is_identical([wanted], [current]) if exactly else wanted == current
 
 
-def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> Table:
+def spec_of(definition: PoolDefinition, shared: AddressSet | None = None) -> _Spec:
     """
     Returns the shortest `spec` that describes a pool.
 
@@ -116,9 +118,9 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
         definition: The pool's table, as returned by the HTTP API.
         shared: Addresses that are reserved by WeaveReservations and not by the pool itself. They are omitted.
     """
-    ranges = [{"range": entry} if isinstance(entry, str) else dict(entry) for entry in definition["ranges"]]
+    ranges = [entry.copy() for entry in range_tables(definition["ranges"])]
     table = {key: value for key, value in definition.items() if key not in {"ranges", "name"}}
-    for key in ("exclude", "reserve"):  # these mean the same on the pool as on a range
+    for key in ADDRESS_LISTS:  # these mean the same on the pool as on a range
         texts = [text for entry in ranges for text in entry.pop(key, ())]
         if key == "reserve" and shared:
             texts = texts_of(address_set(texts) - shared)
@@ -134,7 +136,7 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
     return spec
 
 
-def _pool_of(spec: Table) -> Pool | None:
+def _pool_of(spec: _Spec) -> Pool | None:
     """Parses a spec, and returns None if it is invalid."""
     try:
         return parse_pool(table_of({"metadata": {"name": "pool"}, "spec": spec}))
@@ -143,10 +145,10 @@ def _pool_of(spec: Table) -> Pool | None:
 
 
 def _hoist_shared_settings(
-    table: Table, ranges: Sequence[Table], keys: Sequence[str]
-) -> tuple[Table, list[Table]]:
+    table: Mapping[str, Any], ranges: Sequence[RangeDefinition], keys: Sequence[str]
+) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """Moves the settings that all ranges share up to the pool. For some pools, this changes the meaning."""
-    shared: Table = {}
+    shared: dict[str, Any] = {}
     for key in keys:
         values = [entry.get(key) for entry in ranges]
         if key == "gateway" and any(values):
@@ -157,7 +159,7 @@ def _hoist_shared_settings(
     return {**shared, **table}, stripped_ranges
 
 
-def _build_spec(table: Mapping[str, Any], ranges: Sequence[Mapping[str, Any]]) -> Table:
+def _build_spec(table: Mapping[str, Any], ranges: Sequence[Mapping[str, Any]]) -> _Spec:
     plain = [entry["range"] for entry in ranges if len(entry) == 1]
     subnets = [
         {camel(key): _spec_value(key, value) for key, value in entry.items()}
@@ -174,29 +176,29 @@ def _spec_value(key: str, value: Any) -> Any:
     return str(value) if key in _COUNTS and value > INTEGER_MAX else value
 
 
-def network_of_pool(table: Table) -> str:
+def network_of_pool(table: PoolDefinition) -> str:
     """Returns the name of the network that a pool definition belongs to."""
-    return str(table.get("network", DEFAULT_NETWORK))
+    return table.get("network", DEFAULT_NETWORK)
 
 
-def ranges_of(table: Table) -> list[str]:
+def ranges_of(table: PoolDefinition) -> list[str]:
     """Returns the ranges of a pool as strings, without their settings."""
-    return [entry if isinstance(entry, str) else entry["range"] for entry in table["ranges"]]
+    return [entry["range"] for entry in range_tables(table["ranges"])]
 
 
-def reserved_in(definition: Mapping[str, Any]) -> AddressSet:
+def reserved_in(definition: PoolDefinition) -> AddressSet:
     """Returns a pool's reserved addresses. `definition` is from the HTTP API, which lists them per range."""
-    ranges = [entry for entry in definition["ranges"] if isinstance(entry, dict)]
+    ranges = range_tables(definition["ranges"])
     return address_set(text for entry in ranges for text in entry.get("reserve", ()))
 
 
-def usable_in(table: Table) -> AddressSet:
+def usable_in(table: PoolDefinition) -> AddressSet:
     """Returns the addresses of a pool, minus those that it excludes."""
-    ranges = [{"range": entry} if isinstance(entry, str) else entry for entry in table["ranges"]]
+    ranges = range_tables(table["ranges"])
     excluded = [text for entry in (table, *ranges) for text in entry.get("exclude", ())]
     return address_set(entry["range"] for entry in ranges) - address_set(excluded)
 
 
-def addresses_in(tables: Iterable[Table]) -> AddressSet:
+def addresses_in(tables: Iterable[PoolDefinition]) -> AddressSet:
     """Returns all addresses of the given pools, including excluded addresses."""
     return address_set(text for table in tables for text in ranges_of(table))

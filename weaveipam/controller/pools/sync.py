@@ -28,6 +28,7 @@ from typing import NamedTuple
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.freed_addresses import freed_addresses
+from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition
 from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
@@ -40,7 +41,6 @@ from weaveipam.controller.pools.edit_plan import after_drain, plan_edit
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import (
-    Table,
     addresses_in,
     is_same,
     ranges_of,
@@ -74,7 +74,7 @@ class _Synced(NamedTuple):
 
     revision: tuple[str, int]
     """The UID and generation of the WeavePool. A recreated object starts again at generation 1."""
-    table: Table
+    table: PoolDefinition
     reserved: tuple[str, ...]
     """The ranges that WeaveReservations reserve in the pool."""
 
@@ -92,7 +92,7 @@ class PoolSync:
         self._counts = counts
         self._reservations = reservations
         self._synced: dict[Key, _Synced] = {}
-        self.refused: dict[Key, Table | None] = {}
+        self.refused: dict[Key, PoolDefinition | None] = {}
         """
         For each WeavePool whose spec the daemons rejected, the pool's table before the attempt.
 
@@ -102,7 +102,7 @@ class PoolSync:
         self.drains: dict[Key, Condition] = {}
         """The condition of each WeavePool that is still draining. The caller must retry `sync` for these."""
 
-    def table(self, pool: str) -> Table:
+    def table(self, pool: str) -> PoolDefinition:
         """Returns the table of a pool. Raises `RetryError` if the pool has just been deleted."""
         if pool not in self._pools.tables:
             raise RetryError
@@ -162,7 +162,7 @@ class PoolSync:
         self._reservations.note_applied(pool, reserved)
         return await self.note_reserved(item, reserved)
 
-    async def _finish_drain(self, table: Table, drain_plan: Plan) -> str:
+    async def _finish_drain(self, table: PoolDefinition, drain_plan: Plan) -> str:
         """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
         try:
             if obstacle := await vacate(self._daemon, drain_plan.now, drain_plan.leaving):
@@ -183,7 +183,7 @@ class PoolSync:
             item, {**(item.get("status") or {}), "draining": sorted(ranges)}
         )
 
-    async def _update_spec(self, item: Object, pool: str, table: Table) -> Object:
+    async def _update_spec(self, item: Object, pool: str, table: PoolDefinition) -> Object:
         """Rewrites the WeavePool's spec to match `table`, if the pool was changed by other means."""
         # Addresses that are reserved for WeaveReservations must stay out of the spec, unless it already lists
         # them. The status alone does not identify them all, because a derived pool gains addresses together
@@ -207,7 +207,7 @@ class PoolSync:
         return item
 
     async def _update_pool(
-        self, key: Key, item: Object, pool: str, table: Table | None, wanted: Table
+        self, key: Key, item: Object, pool: str, table: PoolDefinition | None, wanted: PoolDefinition
     ) -> Object:
         """
         Writes the `wanted` settings to the pool, whose current settings are `table`.
@@ -251,7 +251,7 @@ class PoolSync:
             await self._recorder.record(POOLS, item, Event("SettingsIgnored", warning))
         return item
 
-    async def _explain_rejection(self, pool: str, wanted: Table, refusal: Event) -> Event:
+    async def _explain_rejection(self, pool: str, wanted: PoolDefinition, refusal: Event) -> Event:
         """Adds details to a rejection, such as the pods that still use the removed addresses."""
         if refusal.reason == "Conflict" and (derived := self._overlapping_derived_pools(wanted)):
             advice = (
@@ -273,7 +273,7 @@ class PoolSync:
         )
         return refusal._replace(message=message)
 
-    def _overlapping_derived_pools(self, wanted: Table) -> list[str]:
+    def _overlapping_derived_pools(self, wanted: PoolDefinition) -> list[str]:
         """
         Returns the names of other derived pools that overlap `wanted` and may shrink.
 
@@ -315,7 +315,9 @@ class PoolSync:
         return await self._objects.write_status(item, status)
 
 
-def _omitted_derived_ranges(table: Table, wanted: Table, draining: Collection[str]) -> list[Table]:
+def _omitted_derived_ranges(
+    table: PoolDefinition, wanted: PoolDefinition, draining: Collection[str]
+) -> list[RangeDefinition]:
     """
     Returns the ranges of a derived pool that an edit omits, for example because it reapplies an old manifest.
 
@@ -334,7 +336,7 @@ def _omitted_derived_ranges(table: Table, wanted: Table, draining: Collection[st
     return []
 
 
-def _omitted_import(table: Table, wanted: Table) -> Table:
+def _omitted_import(table: PoolDefinition, wanted: PoolDefinition) -> PoolDefinition:
     """
     Returns the settings that restore an import's label and reservations, if an edit drops both.
 
@@ -376,7 +378,7 @@ def draining_condition(plan: Plan, obstacle: str) -> Condition:
     return Condition("Ready", is_true=True, reason=DRAINING, message=message)
 
 
-def freed_event(before: Table, after: Table, draining: Collection[str]) -> Event | None:
+def freed_event(before: PoolDefinition, after: PoolDefinition, draining: Collection[str]) -> Event | None:
     """Returns the warning about an edit that has freed addresses, other than those of a cancelled drain."""
     warning = freed_addresses(parse_pool(before), parse_pool(after), draining)
     return Event("AddressesFreed", warning) if warning else None
@@ -387,7 +389,7 @@ def was_applied(item: Object) -> bool:
     return condition_of(item, "Ready").get("reason") in _APPLIED_REASONS
 
 
-def applied_condition(table: Table) -> Condition:
+def applied_condition(table: PoolDefinition) -> Condition:
     """Returns the condition for a WeavePool whose spec has been applied to the pool."""
     if table.get("disabled"):
         return Condition(

@@ -13,11 +13,11 @@ from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 
+from weaveipam.config.pool_definition import RangeDefinition
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reservations import RESERVATIONS
-from weaveipam.controller.pools.spec import Table
 from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, reduce_nad
 from weaveipam.controller.secondary_networks.static_ips import StaticIp, static_ips_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -61,7 +61,7 @@ class ClusterAccess:
             by_nad[ip.nad].append(ip)
         return by_nad
 
-    async def set_ranges(self, pool: str, ranges: list[Table]) -> None:
+    async def set_ranges(self, pool: str, ranges: list[RangeDefinition]) -> None:
         """
         Replaces the ranges of a pool. Each entry must specify all its own settings.
 

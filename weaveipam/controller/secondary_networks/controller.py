@@ -12,11 +12,12 @@ from collections.abc import Collection, Mapping
 from functools import partial
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller, Manager, Unserved
 from weaveipam.controller.pool_cache import NOT_READY_REASON, refusal_of
 from weaveipam.controller.pools.derived import extend_ranges, is_derived
-from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import unlabelled_imports
 from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, nads_in
@@ -154,13 +155,13 @@ class NadReconciler:
         addresses = (address for pod in pods.items for address in pod["addresses"])
         return RunningPods(addresses, layout, others.union(map(str, planner.foreign)))
 
-    async def _add(self, layout: Layout, pool: Table, added: AddressSet) -> Event:
+    async def _add(self, layout: Layout, pool: PoolDefinition, added: AddressSet) -> Event:
         """Creates or widens a pool, and returns an event that describes the outcome."""
         pools, name, network = self._manager.pools, pool["name"], network_of_pool(pool)
         is_new, reserved = not pool["ranges"], self._cluster.reserved_in(network)
         try:
             if is_new:
-                await pools.create({**pool, "ranges": extend_ranges(pool, added, reserved)})
+                await pools.create({**pool, "ranges": [*extend_ranges(pool, added, reserved)]})
             else:
                 await self._widen(name, added, reserved)
         except RefusedError as error:

@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections import defaultdict
 from contextlib import suppress
 
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived
-from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool
 from weaveipam.controller.secondary_networks.nads import Layout
 
 
-def imported_subnet(pool: Table) -> AddressSet:
+def imported_subnet(pool: PoolDefinition) -> AddressSet:
     """Returns the CIDR in a pool name of the form `[NETWORK-]ADDRESS-LENGTH[-NUMBER]`, or an empty set."""
     name = pool["name"].removeprefix(f"{network_of_pool(pool)}-")
     for text in (name, name.rpartition("-")[0]):

@@ -15,8 +15,9 @@ from typing import NamedTuple
 
 from cni.nad import NadIpam, read_nad
 from ring.address import parse_range
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, union_of
-from weaveipam.controller.pools.spec import Table, network_of_pool, ranges_of
+from weaveipam.controller.pools.spec import network_of_pool, ranges_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.range_index import RangeIndex
 from weaveipam.kube.client import Kind, Object
@@ -88,9 +89,11 @@ class Layout:
         networks: The names of the networks that exist.
     """
 
-    def __init__(self, nads: Iterable[Nad], pools: Mapping[str, Table], networks: Collection[str]) -> None:
+    def __init__(
+        self, nads: Iterable[Nad], pools: Mapping[str, PoolDefinition], networks: Collection[str]
+    ) -> None:
         self.nads = [*nads]
-        self.pools: dict[str, Table] = {}
+        self.pools: dict[str, PoolDefinition] = {}
         self._index = NetworkIndex()
         for table in pools.values():
             self.note_pool(table)
@@ -103,13 +106,13 @@ class Layout:
             if not nad.ipam.addresses or self.pools_in(DEFAULT_NETWORK, nad.addresses):
                 self.fallbacks.setdefault(name, nad)
 
-    def note_pool(self, table: Table) -> None:
+    def note_pool(self, table: PoolDefinition) -> None:
         """Records a new or widened pool."""
         self.pools[table["name"]] = table
         for family, part in map(parse_range, ranges_of(table)):
             self._index.add(network_of_pool(table), AddressSet.of(family, part), table["name"])
 
-    def pools_in(self, network: str, addresses: AddressSet) -> list[Table]:
+    def pools_in(self, network: str, addresses: AddressSet) -> list[PoolDefinition]:
         """Returns the pools of a network that contain any of these addresses, sorted by name."""
         return [self.pools[name] for name in self._index.overlapping(network, addresses)]
 

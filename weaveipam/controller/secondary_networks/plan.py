@@ -24,9 +24,10 @@ from typing import NamedTuple
 from cni.nad import WHEREABOUTS
 from ring.address import Range, format_address
 from weaveipam.config.gateways import NO_GATEWAY
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import is_derived, may_shrink
-from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool, ranges_of
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool, ranges_of
 from weaveipam.controller.secondary_networks.imports import imported_subnet
 from weaveipam.controller.secondary_networks.nads import Layout, Nad, NetworkIndex
 from weaveipam.core.protocol.name_pools import size_without_names
@@ -82,7 +83,7 @@ class Planner:
                 self._foreign_addresses.get(str(nad), AddressSet()) | nad.addresses
             )
 
-    def _imported_pools(self, nad: Nad) -> list[Table]:
+    def _imported_pools(self, nad: Nad) -> list[PoolDefinition]:
         names = self._imports.overlapping(self._layout.network_of(nad), nad.addresses)
         return [self._layout.pools[name] for name in names]
 
@@ -130,7 +131,7 @@ class Planner:
             )
         return None
 
-    def pool_for(self, nad: Nad) -> Table:
+    def pool_for(self, nad: Nad) -> PoolDefinition:
         """
         Returns the pool to which a NAD's missing addresses are added.
 
@@ -150,11 +151,15 @@ class Planner:
         serving = [pool for pool in self._layout.pools_in(network, nad.addresses) if is_derived(pool)]
         if len(serving) == 1 and may_shrink(serving[0]):
             return serving[0]
-        settings = {"gateway": NO_GATEWAY, "manual": True, "labels": {NAD_NAMESPACE_LABEL: nad.namespace}}
+        settings: PoolDefinition = {
+            "gateway": NO_GATEWAY,
+            "manual": True,
+            "labels": {NAD_NAMESPACE_LABEL: nad.namespace},
+        }
         return {"name": name, "network": network, "ranges": [], **settings}
 
 
-def _conflicts_with_pools(nad: Nad, pools: Iterable[Table]) -> Iterator[Event]:
+def _conflicts_with_pools(nad: Nad, pools: Iterable[PoolDefinition]) -> Iterator[Event]:
     """Yields a warning for each pool that keeps part of a NAD's range for Services or another controller."""
     for pool in pools:
         if pool.get("services"):

@@ -11,7 +11,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address, ip_interface
 from itertools import chain, count
@@ -22,7 +22,7 @@ from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.config.range_drafts import edges, link_of
 from weaveipam.controller.address_set import AddressSet, address_set
 from weaveipam.controller.pools.derived import is_derived
-from weaveipam.controller.pools.spec import Table, addresses_in, object_name
+from weaveipam.controller.pools.spec import addresses_in, object_name
 from weaveipam.controller.secondary_networks.nads import Layout, Nad
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
@@ -100,10 +100,10 @@ def _gateways_of(nad: Nad) -> Iterator[StaticIp]:
             yield gateway
 
 
-def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Table:
+def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Mapping[str, Sequence[object]]:
     """Returns the WeavePool spec fields that cover the hints' subnets, except for parts in other pools."""
     ranges: list[str] = []
-    parts: list[Table] = []
+    parts: list[dict[str, str | int]] = []
     for family, subnet, length in sorted(
         {(hint.family, _subnet(hint), hint.prefix_length) for hint in hints}
     ):
@@ -116,7 +116,7 @@ def _ranges_for(layout: Layout, network: str, hints: Sequence[StaticIp]) -> Tabl
         # Only a few ranges fit into an event, so those that contain requested addresses come first.
         ordered = sorted((not any(address in part for address in hinted), part) for part in free)
         parts += ({"range": format_range(family, part), "prefixLength": length} for _, part in ordered)
-    spec = {"ranges": ranges[:_SUBNETS_MAX], "subnets": parts[:_SUBNETS_MAX]}
+    spec: dict[str, Sequence[object]] = {"ranges": ranges[:_SUBNETS_MAX], "subnets": parts[:_SUBNETS_MAX]}
     return {key: value for key, value in spec.items() if value} or {"ranges": ["CIDR"]}
 
 

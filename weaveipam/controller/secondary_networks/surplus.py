@@ -15,6 +15,7 @@ from typing import NamedTuple
 from ring.address import Range
 from weaveipam.client.errors import IncompleteError, RefusedError
 from weaveipam.client.results import Allocation
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of, union_of
 from weaveipam.controller.pools.derived import (
     assignable_in,
@@ -23,7 +24,7 @@ from weaveipam.controller.pools.derived import (
     restrict_ranges,
     withheld_addresses,
 )
-from weaveipam.controller.pools.spec import Table, addresses_in, network_of_pool
+from weaveipam.controller.pools.spec import addresses_in, network_of_pool
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import imported_subnet
 from weaveipam.controller.secondary_networks.nads import (
@@ -109,7 +110,7 @@ class SurplusCollector:
                 surplus[name] = remaining
         return surplus
 
-    def _keep_one_address(self, pool: Table, surplus: AddressSet) -> AddressSet:
+    def _keep_one_address(self, pool: PoolDefinition, surplus: AddressSet) -> AddressSet:
         """
         Returns the surplus, minus one usable address if the pool would otherwise have none left.
 
@@ -125,7 +126,7 @@ class SurplusCollector:
         first = usable[family][0].start
         return surplus - AddressSet.of(family, Range(first, first + 1))
 
-    def _withheld_addresses(self, pool: Table) -> AddressSet:
+    def _withheld_addresses(self, pool: PoolDefinition) -> AddressSet:
         return withheld_addresses(pool, self._cluster.reserved_in(network_of_pool(pool)))
 
     async def _confirm_surplus(self) -> dict[str, AddressSet]:
@@ -136,7 +137,7 @@ class SurplusCollector:
         return self._find_surplus(layout, await self._cluster.list_static_ips() if has_static_ips else {})
 
     async def _find_unused(
-        self, pool: Table, surplus: AddressSet, by_owner: dict[str, dict[str, AddressSet]]
+        self, pool: PoolDefinition, surplus: AddressSet, by_owner: dict[str, dict[str, AddressSet]]
     ) -> _Unused:
         """
         Returns the part of a pool's surplus that is certainly not in use.

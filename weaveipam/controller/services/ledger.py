@@ -21,11 +21,12 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.spec import Table, addresses_in
+from weaveipam.controller.pools.spec import addresses_in
 from weaveipam.controller.services.pledges import Pledger, Pledges
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES, SERVICES_LABEL
 from weaveipam.kube.client import CONFIG_MAPS, Object
@@ -234,7 +235,7 @@ class ServiceLedger:
         shared = (table for name, table in self._manager.pools.tables.items() if ledger.is_shared(name))
         return addresses_in(filter(_holds_services, self._tables())) - addresses_in(shared)
 
-    def _tables(self) -> list[Table]:
+    def _tables(self) -> list[PoolDefinition]:
         """Returns the pool definitions of the default network, from which Services get their addresses."""
         tables = self._manager.pools.tables.values()
         return [table for table in tables if table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK]
@@ -262,7 +263,7 @@ class ServiceLedger:
         self._members_read_at, self._pledged = self._manager.clock.now(), None
 
 
-def _holds_services(table: Table) -> bool:
+def _holds_services(table: PoolDefinition) -> bool:
     """Returns whether daemons pledge a pool. This mirrors `Pool.holds_services` for a pool definition."""
     labels = table.get("labels") or {}
     return bool(table.get("services") or labels.get(SERVICES_LABEL)) or MANAGED_BY_SERVICES in labels.items()

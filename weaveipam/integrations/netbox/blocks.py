@@ -14,7 +14,8 @@ from typing import Any
 from ring.address import Family, Range, format_range, parse_range, subtract, union
 from weaveipam.client.documents import Document
 from weaveipam.config.netbox import Network, Source
-from weaveipam.config.range_drafts import edges, has_edges, link_of, range_tables
+from weaveipam.config.pool_definition import range_tables
+from weaveipam.config.range_drafts import edges, has_edges, link_of
 from weaveipam.integrations.netbox.client import Record
 
 

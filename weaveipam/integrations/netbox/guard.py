@@ -22,7 +22,7 @@ from ring.address import Family, Range, format_range, meeting, subtract, union
 from weaveipam.client.documents import Document
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
-from weaveipam.config.range_drafts import range_tables
+from weaveipam.config.pool_definition import RangeDefinition, range_tables
 from weaveipam.integrations.netbox.blocks import addresses_of, range_of, ranges_in
 from weaveipam.integrations.netbox.client import ADDRESSES, BATCH, PREFIXES, RANGES, NetBox, Record
 from weaveipam.integrations.netbox.entries import Discrepancy
@@ -111,7 +111,7 @@ class Guard:
     async def reserve(self, survey: Survey) -> list[str]:
         """Reserves the survey's unreserved foreign addresses in the pool, and returns their ranges."""
         pool = await self._daemon.pool(self.source.pool)
-        entries = [dict(entry) for entry in range_tables(pool.settings["ranges"])]
+        entries = [RangeDefinition(**entry) for entry in range_tables(pool.settings["ranges"])]
         for entry in entries:
             if inside := _intersect(self._parse([entry["range"]]), survey.unreserved):
                 entry["reserve"] = [*entry.get("reserve", ()), *map(self._format, inside)]

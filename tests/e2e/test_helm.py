@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shutil
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -117,9 +118,15 @@ def first_column(user: Administrator) -> str:
     return str(user.get(POOLS)["spec"]["versions"][0]["additionalPrinterColumns"][0]["name"])
 
 
+def pod_ranges(user: Administrator) -> list[str]:
+    """The ranges of the only pool in the daemons' configuration."""
+    (pool,) = tomllib.loads(user.get("configmap/weaveipam")["data"]["config.toml"])["pool"]
+    return list(pool["ranges"])
+
+
 def test_objects_and_data_stay_through_the_life_of_a_release(user: Administrator) -> None:
     """Objects and data survive upgrades, rollbacks, disabling a feature, and a new installation."""
-    assert 'pods: ["10.32.0.0/13"]' in user.follow("Install")
+    assert 'pods: ["10.244.0.0/16"]' in user.follow("Install")
     user.run(f"{UPGRADE} {CLAIMS}")
     user.create(POOLS, OBJECTS)
     user.create("crd/ippools.ipam.metal3.io", MACHINES)
@@ -134,9 +141,12 @@ def test_objects_and_data_stay_through_the_life_of_a_release(user: Administrator
     before, passing_before = user.contents(*lasting), user.contents(*passing)
 
     user.follow("Choose addresses and settings")
-    assert "10.48.0.0/16" in user.get("configmap/weaveipam")["data"]["config.toml"]
+    assert ["10.244.0.0/16"] == pod_ranges(user)
     user.follow("Upgrade", 1)
-    assert "10.48.0.0/16" not in user.get("configmap/weaveipam")["data"]["config.toml"]
+    user.follow("Add a pod range")
+    assert ["10.244.0.0/16", "10.245.0.0/16"] == pod_ranges(user)
+    user.follow("Upgrade", 1)
+    assert ["10.244.0.0/16"] == pod_ranges(user)
     assert passing_before == user.contents(*passing)
 
     user.run(f"{UPGRADE} --set claims.metal3=false,claims.webhook=false")

@@ -371,7 +371,7 @@ def test_a_user_with_few_permissions(user: Operator) -> None:
 @pytest.mark.nightly
 def test_a_feature_is_added_to_a_release(user: Operator) -> None:
     """The first command is that of the guide, and the second one keeps the release's pod network."""
-    user.init("10.32.0.0/13")
+    user.init("10.244.0.0/16")
     user.create(node())
     install, _ = user.preflight(f"pod-network {IMAGE}")
     assert {*install.split()} <= {*sections()["Install"][0].split()}

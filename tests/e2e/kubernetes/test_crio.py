@@ -18,7 +18,7 @@ from simulations.testbeds.waiting import wait_until
 from support.add_on import MULTUS_BINARIES, install_multus
 from support.chart import needs_helm
 from support.kubernetes_page import (
-    DEFAULT,
+    CHOSEN,
     User,
     cluster_is_closed,
     pods_reach_each_other,
@@ -186,7 +186,7 @@ def test_pods_keep_their_addresses_until_they_are_deleted(user: User) -> None:
     (install,) = sections()["Install"]
     user.run(install)
     assert 2 == user.run("kubectl get nodes -o jsonpath={..containerRuntimeVersion}").count("cri-o://")
-    cluster_is_closed(user)
+    cluster_is_closed(user, CHOSEN)
     serve_host_port(user, node)
     assert_no_leak(user)
 
@@ -203,7 +203,7 @@ def test_pods_keep_their_addresses_until_they_are_deleted(user: User) -> None:
 
     # Behind Multus, CRI-O's GC lists no pod for our network.
     install_multus(user, is_privileged=False)  # CRI-O would request capabilities that the machine may lack
-    pods_reach_each_other(user, DEFAULT)
+    pods_reach_each_other(user, CHOSEN)
     assert 2 == user.run("kubectl get pods -o yaml").count("k8s.v1.cni.cncf.io/network-status")
     restart_crio(user, node)
     delete_pods(user)

@@ -20,6 +20,7 @@ from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
 from support.chart import needs_helm
 from support.kubernetes_page import (
+    CHOSEN,
     WEAVEIPAM,
     User,
     cluster_is_closed,
@@ -119,13 +120,15 @@ def test_a_release_is_installed_changed_and_removed(user: User) -> None:
     """
     page = sections()
     user.run(f"{page['Install'][0]}{ROLLOUT}")
-    cluster_is_closed(user)
+    cluster_is_closed(user, CHOSEN)
     create_objects(user)
     before = belongings(user), key(user)
 
     with pinging(user):
         user.run("".join(page["Choose addresses and settings"]))
-        user.repeat("kubectl get weavepool pods | grep 10.48.0.0/16")
+        user.run(page["Upgrade"][1])
+        user.run("".join(page["Add a pod range"]))
+        user.repeat("kubectl get weavepool pods | grep 10.245.0.0/16")
         user.run(page["Upgrade"][1])
         user.run(page["Upgrade"][0])
         assert before == (belongings(user), key(user))
@@ -141,8 +144,8 @@ def test_a_release_is_installed_changed_and_removed(user: User) -> None:
     off = user.cluster.node(3)
     off.halt()
     with pinging(user):
-        upgrade = page["Choose addresses and settings"][0].partition("\nkubectl")[0]
-        user.run(f"{upgrade} --set podNetwork.mtu=1400")
+        upgrade = page["Add a pod range"][0].rstrip()
+        user.run(f"{upgrade} --set services.enabled=true,podNetwork.mtu=1400")
         new_pod_starts(user, "node-1")
         user.cluster.resume(off)
         user.run(ROLLOUT)
@@ -157,7 +160,7 @@ def test_a_release_is_installed_changed_and_removed(user: User) -> None:
     user.run(f"kubectl delete daemonset pods\n{delete}")
     nodes_are_clean(user)
     user.run(f"{page['Install'][0]}{ROLLOUT}")
-    cluster_is_closed(user)
+    cluster_is_closed(user, CHOSEN)
     assert before[1] != key(user)
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from simulations.testbeds.kubernetes.image import NAME
 from support.kubernetes_page import (
+    CHOSEN,
     HELM_SECTIONS,
     WEAVEIPAM,
     User,
@@ -31,8 +32,6 @@ ORDER = (
     *("Add and remove nodes", "Uninstall with kubectl", "Install with kubectl"),
 )
 """Sections in an order that works with a single cluster."""
-CHOSEN = "10.244."
-"""The first digits of the addresses that the user chooses."""
 
 
 @pytest.fixture

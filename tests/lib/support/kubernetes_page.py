@@ -29,12 +29,15 @@ HELM_SECTIONS = (
     "Set up GitOps",
     "Deploy from a CI pipeline",
     "Choose addresses and settings",
+    "Add a pod range",
     "Upgrade",
     "From kubectl to Helm",
     "Uninstall",
 )
 DEFAULT = "10.3"
 """The first digits of the addresses of pods, unless the user chooses others."""
+CHOSEN = "10.244."
+"""The first digits of the addresses that the examples of the guides choose."""
 
 GOSSIP_PORT, KUBELET_PORT = 6783, 10250
 
@@ -167,9 +170,9 @@ def pods_reach_each_other(user: User, beginning: str) -> None:
     )
 
 
-def cluster_is_closed(user: User) -> None:
+def cluster_is_closed(user: User, beginning: str = DEFAULT) -> None:
     """Checks that pods reach each other and the kubelets, but no gossip port, and gossip is encrypted."""
-    pods_reach_each_other(user, DEFAULT)
+    pods_reach_each_other(user, beginning)
     assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
     ports = [f"{node.address} {port}" for node in user.nodes for port in (KUBELET_PORT, GOSSIP_PORT)]
     tries = "; ".join(f"nc -w 2 {port} -e true && echo {port}" for port in ports)

@@ -173,15 +173,16 @@ release: $(if $(IMAGE),$(VENV)/compiler $(VENV)/installed) ## build a release in
 	ls -l dist
 
 # Sphinx reports a problem only when it reads the page, so every build starts from scratch.
-docs: $(DOCS)/installed ## build the manual as a website in build/docs/site, and check its links; IMAGE=NAME
+docs: $(DOCS)/installed $(VENV)/installed ## build and check the website in build/docs/site; IMAGE=NAME
 	@rm -rf $(DOCS)/site $(DOCS)/doctrees
-	IMAGE="$(IMAGE)" $(DOCS)/venv/bin/sphinx-build --quiet --fail-on-warning --conf-dir tools/website \
+	$(BIN)/python -m tools.cli_reference > $(DOCS)/commands.md
+	export IMAGE="$(IMAGE)" COMMAND_REFERENCE="$(abspath $(DOCS))/commands.md"
+	$(DOCS)/venv/bin/sphinx-build --quiet --fail-on-warning --conf-dir tools/website \
 	  --doctree-dir $(DOCS)/doctrees $(ARGS) . $(DOCS)/site
 	echo "Open file://$(CURDIR)/$(DOCS)/site/index.html"
 
 generate: $(VENV)/installed ## regenerate all files that are derived from the sources
 	@$(BIN)/python tools/pool_settings.py
-	$(BIN)/python -m tools.cli_reference
 	$(BIN)/python -m tools.findings_reference
 	$(BIN)/python -m tools.release.version
 	$(BIN)/python tools/chart_manifests.py

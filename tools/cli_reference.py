@@ -1,7 +1,7 @@
 """
-Generates the command reference at the end of docs/reference/cli.md from the commands' help texts.
+Prints the command reference as Markdown, from the commands' help texts.
 
-`make generate` runs it. With `--check` it changes nothing, and fails if the page is out of date.
+`make docs` runs it, and puts the output at the end of the website's copy of docs/reference/cli.md.
 """
 
 from __future__ import annotations
@@ -12,14 +12,10 @@ import sys
 import textwrap
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
-from pathlib import Path
 
 import click
 
 from weaveipam.cli.program import program
-
-PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "cli.md"
-MARKER = "<!-- `make generate` writes the rest of this page from the commands' help texts. -->\n"
 
 Options = dict[str, str]
 """The description of each option, by its flags and metavar as `--help` prints them."""
@@ -151,25 +147,5 @@ def reference() -> Iterator[str]:
         yield from command_section(context, previous, global_options)
 
 
-def regenerate(page: Path, marker: str, blocks: Iterable[str], *, check: bool) -> str | None:
-    """Replaces everything after `marker` with `blocks`, or only checks it. Returns an error, or None."""
-    current = page.read_text()
-    handwritten, found, _ = current.partition(marker)
-    if not found:
-        return f"{page} has no place for the generated reference. Add this line: {marker.strip()}"
-    generated = handwritten + marker + "".join(f"\n{block}\n" for block in blocks)
-    if generated == current:
-        return None
-    if check:
-        return f"{page} is out of date. Run `make generate`"
-    page.write_text(generated)
-    return None
-
-
-def main(page: Path, *, check: bool) -> str | None:
-    """Regenerates the command reference, or only checks it. Returns an error message, or None."""
-    return regenerate(page, MARKER, reference(), check=check)
-
-
 if __name__ == "__main__":
-    sys.exit(main(PAGE, check="--check" in sys.argv[1:]))
+    sys.stdout.writelines(f"{block}\n\n" for block in reference())

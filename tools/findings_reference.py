@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import sys
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from tools.cli_reference import regenerate
 from weaveipam.core.protocol.finding_kinds import KINDS, Area
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "findings.md"
@@ -47,6 +46,21 @@ def reference() -> Iterator[str]:
                 _, severity, alert = KINDS[name]
                 link = f" Alert: [{alert}](../monitoring.md#{alert.lower()})." if alert else ""
                 yield f"**{severity.capitalize()}.** {meaning}{link}"
+
+
+def regenerate(page: Path, marker: str, blocks: Iterable[str], *, check: bool) -> str | None:
+    """Replaces everything after `marker` with `blocks`, or only checks it. Returns an error, or None."""
+    current = page.read_text()
+    handwritten, found, _ = current.partition(marker)
+    if not found:
+        return f"{page} has no place for the generated reference. Add this line: {marker.strip()}"
+    generated = handwritten + marker + "".join(f"\n{block}\n" for block in blocks)
+    if generated == current:
+        return None
+    if check:
+        return f"{page} is out of date. Run `make generate`"
+    page.write_text(generated)
+    return None
 
 
 if __name__ == "__main__":

@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tools.cli_reference import MARKER
-
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 OWN_RELEASE = re.compile(r"(?<![\w.])(?<!CNI )(?<!\), version )(?<!weaveipam[:/-])0\.\d+\.\d+(?!\.?\d)")
 """A version in a sentence. Those in the name of an image or file are kept current by `make generate`."""
@@ -29,8 +27,8 @@ def pages_for_users() -> list[Path]:
 
 
 def handwritten(page: Path) -> str:
-    """The page without provenance, and without the `--help` texts, which may describe mixed clusters."""
-    return PROVENANCE.sub("", page.read_text().partition(MARKER)[0])
+    """The page without provenance."""
+    return PROVENANCE.sub("", page.read_text())
 
 
 def test_only_the_upgrade_notes_speak_of_earlier_releases() -> None:

@@ -234,10 +234,3 @@ def test_a_package_that_was_overwritten_is_refused(tmp_path: Path, name: str) ->
     assert "None\n" == check()
     (tmp_path / name / "__init__.py").write_text('"""Another project."""\n')
     assert f"{name!r} at {tmp_path / name}/__init__.py belongs to another project" in check()
-
-
-def test_the_reference_names_every_command() -> None:
-    """docs/reference/cli.md has all commands."""
-    page = (HOME / "docs" / "reference" / "cli.md").read_text()
-
-    assert [] == [name for name, _ in commands() if f"`{name}" not in page]

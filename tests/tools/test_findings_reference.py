@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from importlib import import_module
+from pathlib import Path
 from pkgutil import iter_modules
 
 import pytest
 
-from tools.cli_reference import regenerate
-from tools.findings_reference import MARKER, PAGE, reference
+from tools.findings_reference import MARKER, PAGE, reference, regenerate
 from weaveipam.core.protocol.finding_kinds import KINDS
 from weaveipam.daemon.kubernetes import check
 from weaveipam.routing.check.findings import HARMLESS
@@ -39,3 +39,23 @@ def test_every_reported_kind_is_listed() -> None:
     )
 
     assert set() == {*problems, *events, *scanned}.difference(KINDS)
+
+
+def test_a_stale_page_is_reported_and_regenerated(tmp_path: Path) -> None:
+    """The check changes nothing, and regenerating keeps the handwritten part."""
+    page = tmp_path / "findings.md"
+    page.write_text(f"handwritten\n{MARKER}outdated\n")
+
+    assert regenerate(page, MARKER, ["new"], check=True) == f"{page} is out of date. Run `make generate`"
+    assert page.read_text().endswith("outdated\n")
+    assert regenerate(page, MARKER, ["new"], check=False) is None
+    assert page.read_text() == f"handwritten\n{MARKER}\nnew\n"
+
+
+def test_a_page_without_the_marker_is_left_alone(tmp_path: Path) -> None:
+    """A page without the marker is left unchanged, and the error quotes the line to add."""
+    page = tmp_path / "findings.md"
+    page.write_text("handwritten\n")
+
+    assert MARKER.strip() in (regenerate(page, MARKER, ["new"], check=False) or "")
+    assert page.read_text() == "handwritten\n"

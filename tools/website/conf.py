@@ -28,6 +28,7 @@ IMAGE = os.environ.get("IMAGE", "")
 PLACEHOLDER = re.compile(r"(--image |image\.repository=|IMAGE=)registry\.example\.org/weaveipam\b")
 """The image in an install command. Examples of the reader's own registry do not match."""
 BUILD_STEPS = re.compile(r"^<!-- unpublished -->$.*?^<!-- /unpublished -->$", re.MULTILINE | re.DOTALL)
+COMMANDS_MARKER = "<!-- `make docs` replaces the rest of this page with the commands' help texts. -->"
 
 project = html_title = "weaveipam"
 extensions = ["myst_parser"]
@@ -94,6 +95,16 @@ def add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
         readmes = [path for package in PACKAGES for path in (ROOT / package).rglob("README.md")]
         directories = sorted(path.parent.relative_to(ROOT) for path in readmes)
         source[0] += toctree([f"{directory} <{directory}/README>" for directory in directories], "")
+
+
+def add_command_reference(_app: Sphinx, name: str, source: list[str]) -> None:
+    """Ends the page about commands with the file $COMMAND_REFERENCE, which `make docs` has generated."""
+    if name != "docs/reference/cli":
+        return
+    handwritten, found, _ = source[0].partition(COMMANDS_MARKER)
+    if not found:
+        raise ConfigError(f"{name}.md has no place for the commands. Add this line: {COMMANDS_MARKER}")
+    source[0] = handwritten + Path(os.environ["COMMAND_REFERENCE"]).read_text()
 
 
 def use_published_image(_app: Sphinx, _name: str, source: list[str]) -> None:
@@ -167,6 +178,7 @@ def setup(app: Sphinx) -> None:
         app.connect("source-read", use_published_image)
     app.add_search_language(SearchWithNumbers)
     app.connect("source-read", add_navigation)
+    app.connect("source-read", add_command_reference)
     app.connect("doctree-read", mark_warnings)
     # Sphinx collects the headings for the table of contents at the default priority of 500.
     app.connect("doctree-read", use_github_anchors, priority=400)

@@ -32,7 +32,7 @@ def handwritten(page: Path) -> str:
 
 
 def test_only_the_upgrade_notes_speak_of_earlier_releases() -> None:
-    """Only upgrades.md and its archive mention releases, except to say which one was measured or tested."""
+    """Only upgrades.md mentions releases, except to say which one was measured or tested."""
     speaking = {
         page.name: found
         for page in pages_for_users()
@@ -42,4 +42,4 @@ def test_only_the_upgrade_notes_speak_of_earlier_releases() -> None:
         )
     }
 
-    assert ["upgrades-archive.md", "upgrades.md"] == [*speaking], speaking
+    assert ["upgrades.md"] == [*speaking], speaking

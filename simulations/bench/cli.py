@@ -17,7 +17,7 @@ import click
 
 from simulations.bench.bench import FailedError
 from simulations.bench.page import missed_targets, render_table
-from simulations.bench.published import BENCHMARK_ALIASES, benchmarks_page, scale_page
+from simulations.bench.published import BENCHMARK_ALIASES, INTERNAL_PAGE, benchmarks_page, scale_page
 from simulations.bench.results import BenchmarkRun, Entry, FleetRun, Results, Table
 from simulations.checkpoint import Checkpoint
 from simulations.options import CommandError, examples, names_option
@@ -69,7 +69,7 @@ def _measurement_names() -> Collection[str]:
     metavar="FILE",
     default=PAGE,
     show_default=True,
-    help="The Markdown report to write. The full results are saved next to it as JSON.",
+    help="The Markdown report to write. A report for contributors and the full JSON are saved next to it.",
 )
 def bench(*, only: list[str] | None, again: bool, share: float, out: Path) -> None:
     """
@@ -98,6 +98,7 @@ def bench(*, only: list[str] | None, again: bool, share: float, out: Path) -> No
 
     status = _run_jobs(jobs(), results)
     out.write_text(benchmarks_page([*results]))
+    out.with_stem(f"{out.stem}-internal").write_text(benchmarks_page([*results], INTERNAL_PAGE))
     if names := ", ".join(remaining()):
         _print_progress(f"remaining: {names}. Repeat the command to continue, or add --again to start over")
     else:

@@ -1,8 +1,9 @@
 """
 Defines the manual's benchmark and scale pages.
 
-The pages show only the results that help readers to choose weaveipam or to plan a cluster. They refer to
-stored results by table title and row text, so those strings must match what the benchmarks record.
+The pages for users show only the results that help to choose weaveipam or to plan a cluster, and the internal
+page is for contributors. All refer to stored results by table title and row text, so those strings must match
+what the benchmarks record.
 """
 
 from __future__ import annotations
@@ -74,6 +75,11 @@ May 2026.
         " If all daemons are then killed with `kill -9`, {} addresses are lost.": (
             Cell(_MASS_START, "all have", "1,000 over all"),
             Cell(_MASS_START, "allocations lost", "these, after kill -9 of all daemons"),
+        ),
+        "After a power failure, clients reach a Service again after {} with two nodes."
+        " MetalLB took {} to move its addresses, in a separate run on three nodes.": (
+            Cell("Failover", "weaveipam, mean", "2 nodes"),
+            Cell("Beside MetalLB", "A power failure, until the last address has moved", "MetalLB"),
         ),
     },
     excerpts=(
@@ -152,7 +158,6 @@ May 2026.
             title="Compared with MetalLB",
             rows=_rows(
                 "Beside MetalLB",
-                "A power failure, until the last address has moved",
                 "New install, until the first announcement",
                 *("A new Service, until its announcement", "A new Service, CPU time of all nodes"),
                 *("500 Services at once", "500 Services at once, API writes"),
@@ -176,6 +181,56 @@ May 2026.
                 ("Failover", "with `fast_failover`, slowest"): "weaveipam with `fast_failover`, maximum",
             },
         ),
+        Excerpt(
+            title="Large clusters",
+            text=(
+                "Two nodes run the real daemon and `routes` process, with the default pod network and"
+                " encryption, and one of them also runs the controller. The other nodes are mock members,"
+                " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns two"
+                " address ranges, which is the [measured number](#routes-per-node) for 100 nodes, rounded up."
+                " A real API server has a Node and a daemon pod for each node, and an"
+                " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
+                " averaged over {0} s while idle, which can miss [the controller's"
+                " polls](limits.md#size-the-containers) in the two largest clusters. The changes are those of"
+                " the [internal benchmarks](benchmarks-internal.md#cpu-time-per-change), at most one per"
+                " second."
+            ),
+            rows=_large_rows(
+                "Large clusters",
+                ("daemon", "routes", "controller", "the controller's daemon"),
+                ("memory, idle", "peak memory", "CPU usage, idle", "CPU usage during the changes"),
+            ),
+        ),
+        Excerpt(
+            title="Daemon startup",
+            text=(
+                "Median time from the start of the process until the daemon of a single-node cluster can"
+                " allocate. It includes [six seconds](config.md#after-a-restart) in which such a daemon"
+                " listens for other members, and the work of responding to a probe every {0} ms."
+            ),
+            columns={
+                "new": "First start",
+                "again": "Restart",
+                "with 100,000 allocations": "Restart with 100,000 allocations",
+                "with 1,000,000 allocations": "Restart with 1,000,000 allocations",
+            },
+            rows={
+                ("A daemon starts", "until it can allocate"): "Time until ready",
+                ("A daemon starts", "resident memory"): "Resident memory",
+            },
+        ),
+    ),
+)
+
+INTERNAL_PAGE = Page(
+    introduction="""\
+# Internal benchmarks
+
+This page has the results that contributors need in order to notice a regression. `make bench` generates it
+together with the [benchmarks for users](benchmarks.md), and from the same results.
+""",
+    headlines={},
+    excerpts=(
         Excerpt(
             title="Allocation stalls",
             text=(
@@ -213,31 +268,12 @@ May 2026.
             },
         ),
         Excerpt(
-            title="Large clusters",
-            text=(
-                "Two nodes run the real daemon and `routes` process, with the default pod network and"
-                " encryption, and one of them also runs the controller. The other nodes are mock members,"
-                " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns two"
-                " address ranges, which is the [measured number](#routes-per-node) for 100 nodes, rounded up."
-                " A real API server has a Node and a daemon pod for each node, and an"
-                " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
-                " averaged over {0} s while idle, which can miss [the controller's"
-                " polls](limits.md#size-the-containers) in the two largest clusters. The changes are those of"
-                " the next table, at most one per second."
-            ),
-            rows=_large_rows(
-                "Large clusters",
-                ("daemon", "routes", "controller", "the controller's daemon"),
-                ("memory, idle", "peak memory", "CPU usage, idle", "CPU usage during the changes"),
-            ),
-        ),
-        Excerpt(
             title="CPU time per change",
             text=(
-                "Median CPU time of {0} changes in [those clusters](#large-clusters), minus that of an idle"
-                " process. It excludes work that runs on a timer, such as the controller's reaction to nodes"
-                " that join or fail. A real node hears of each change from one or two members, whereas"
-                " gossip in a real cluster also delivers several duplicates."
+                "Median CPU time of {0} changes in [the large clusters](benchmarks.md#large-clusters), minus"
+                " that of an idle process. It excludes work that runs on a timer, such as the controller's"
+                " reaction to nodes that join or fail. A real node hears of each change from one or two"
+                " members, whereas gossip in a real cluster also delivers several duplicates."
             ),
             rows={
                 **_large_rows(
@@ -255,8 +291,8 @@ May 2026.
         Excerpt(
             title="Startup in large clusters",
             text=(
-                "In [those clusters](#large-clusters), the controller starts first. A client then creates all"
-                " Services and EndpointSlices as fast as it can, from a pool that the"
+                "In [the large clusters](benchmarks.md#large-clusters), the controller starts first. A client"
+                " then creates all Services and EndpointSlices as fast as it can, from a pool that the"
                 " controller's daemon owns. Finally, a new node joins."
                 " All processes, including the API server and etcd, share the machine."
             ),
@@ -275,24 +311,6 @@ May 2026.
                 ),
                 (_LARGE_STARTS, "daemon: CPU time until then"): "CPU time of the daemon until then",
                 (_LARGE_STARTS, "routes: CPU time until then"): "CPU time of `routes` until then",
-            },
-        ),
-        Excerpt(
-            title="Daemon startup",
-            text=(
-                "Median time from the start of the process until the daemon of a single-node cluster can"
-                " allocate. It includes [six seconds](config.md#after-a-restart) in which such a daemon"
-                " listens for other members, and the work of responding to a probe every {0} ms."
-            ),
-            columns={
-                "new": "First start",
-                "again": "Restart",
-                "with 100,000 allocations": "Restart with 100,000 allocations",
-                "with 1,000,000 allocations": "Restart with 1,000,000 allocations",
-            },
-            rows={
-                ("A daemon starts", "until it can allocate"): "Time until ready",
-                ("A daemon starts", "resident memory"): "Resident memory",
             },
         ),
         Excerpt(
@@ -389,13 +407,13 @@ It can also measure larger clusters, network partitions and false failure detect
 )
 
 
-def benchmarks_page(runs: Sequence[BenchmarkRun]) -> str:
-    """Returns the benchmarks page, which states the release, commit, machine and date of each table."""
+def benchmarks_page(runs: Sequence[BenchmarkRun], layout: Page = BENCHMARKS_PAGE) -> str:
+    """Returns a page of benchmarks, which states the release, commit, machine and date of each table."""
     machines = [*dict.fromkeys(run.machine for run in runs)]
     origins = {
         table.title: _origin(run, machines.index(run.machine) + 1) for run in runs for table in run.tables
     }
-    page = BENCHMARKS_PAGE.write((table for run in runs for table in run.tables), origins)
+    page = layout.write((table for run in runs for table in run.tables), origins)
     legend = "".join(f"{number}. {machine}\n" for number, machine in enumerate(machines, start=1))
     return f"{page}\n## Machines\n\n{legend}"
 

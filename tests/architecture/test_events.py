@@ -15,7 +15,6 @@ REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
 PAGES = [
     REFERENCE / "findings.md",
     REFERENCE / "events.md",
-    REFERENCE.parent / "routes.md",
     REFERENCE.parent / "netbox.md",
 ]
 PACKAGES = [Path(package.__file__).parent for package in (weaveipam, cni) if package.__file__]

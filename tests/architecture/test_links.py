@@ -17,7 +17,8 @@ pytestmark = pytest.mark.sources
 
 def pages() -> list[Path]:
     """All pages of the manual, and the READMEs of packages."""
-    packages = [path for name in ("ring", "weaveipam", "simulations") for path in (ROOT / name).rglob("*.md")]
+    names = ("cni", "ring", "weaveipam", "simulations")
+    packages = [path for name in names for path in (ROOT / name).rglob("*.md")]
     return [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *packages]
 
 

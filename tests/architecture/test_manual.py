@@ -20,10 +20,8 @@ pytestmark = pytest.mark.sources
 
 
 def pages_for_users() -> list[Path]:
-    """All pages, except those that the index lists for contributors."""
-    section = (DOCS / "README.md").read_text().partition("## For contributors")[2]
-    others = {DOCS / link for link in re.findall(r"\]\((.+?)\)", section)}
-    return sorted(set(DOCS.rglob("*.md")) - others)
+    """All pages, except the design notes."""
+    return sorted(set(DOCS.rglob("*.md")) - set(DOCS.glob("design/*.md")))
 
 
 def handwritten(page: Path) -> str:

@@ -157,7 +157,7 @@ def test_tests_are_no_package() -> None:
 
 
 def test_every_dependency_is_justified() -> None:
-    """docs/dependencies.md has one line for each package in pyproject.toml, and no others."""
+    """docs/design/dependencies.md has one line for each package in pyproject.toml, and no others."""
     document = tomllib.loads((ROOT / "pyproject.toml").read_text())
     asked = [*document["project"]["dependencies"], *document["build-system"]["requires"]]
     asked += [
@@ -166,7 +166,8 @@ def test_every_dependency_is_justified() -> None:
         for requirement in group
         if isinstance(requirement, str)
     ]
-    rows = re.findall(r"^\| ([a-z0-9, -]+) \|", (ROOT / "docs" / "dependencies.md").read_text(), re.MULTILINE)
+    page = (ROOT / "docs" / "design" / "dependencies.md").read_text()
+    rows = re.findall(r"^\| ([a-z0-9, -]+) \|", page, re.MULTILINE)
 
     justified = {name.strip() for row in rows for name in row.split(",")} - {"---"}
 

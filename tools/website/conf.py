@@ -21,8 +21,8 @@ from sphinx.util import logging
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs" / "README.md"
-PACKAGES = ("cni", "ring", "simulations", "weaveipam")
-"""The directories whose READMEs are listed under ARCHITECTURE.md."""
+FOR_CONTRIBUTORS = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/design/*", "docs/reference/*-internal.md"]
+"""The pages that the website omits. Links to them lead to the source files."""
 IMAGE = os.environ.get("IMAGE", "")
 """The repository of the published image, or nothing if readers must build their own."""
 PLACEHOLDER = re.compile(r"(--image |image\.repository=|IMAGE=)registry\.example\.org/weaveipam\b")
@@ -34,8 +34,7 @@ project = html_title = "weaveipam"
 extensions = ["myst_parser"]
 root_doc = "README"
 include_patterns = ["*.md", "docs/**.md", "deploy/helm/weaveipam/README.md"]
-include_patterns += [f"{package}/**.md" for package in PACKAGES]
-exclude_patterns = [".*", "build"]
+exclude_patterns = [".*", "build", *FOR_CONTRIBUTORS]
 # Typographic quotes and dashes would break flags that readers copy.
 smartquotes = False
 highlight_language = "none"
@@ -80,7 +79,7 @@ def navigation() -> str:
         entries = []
         for link in re.findall(r"\]\(([^)#]+\.md)\)", text):
             page = (INDEX.parent / link).resolve()
-            if page not in listed:
+            if page not in listed and not any(map(page.match, FOR_CONTRIBUTORS)):
                 listed.add(page)
                 entries.append(str(page.relative_to(ROOT)))
         directives += toctree(entries, f":caption: {heading}")
@@ -88,13 +87,9 @@ def navigation() -> str:
 
 
 def add_navigation(_app: Sphinx, name: str, source: list[str]) -> None:
-    """Appends the navigation to the source of the pages that have subpages."""
+    """Appends the navigation to the source of the home page."""
     if name == root_doc:
         source[0] += navigation()
-    elif name == "ARCHITECTURE":
-        readmes = [path for package in PACKAGES for path in (ROOT / package).rglob("README.md")]
-        directories = sorted(path.parent.relative_to(ROOT) for path in readmes)
-        source[0] += toctree([f"{directory} <{directory}/README>" for directory in directories], "")
 
 
 def add_command_reference(_app: Sphinx, name: str, source: list[str]) -> None:
@@ -150,7 +145,7 @@ def rewrite_links(app: Sphinx, document: nodes.document, name: str) -> None:
             continue
         target_name = os.path.relpath(target, ROOT).removesuffix(".md")
         if target_name not in app.env.found_docs:
-            link["refuri"] = source_url(target, Path(app.outdir, name).parent)
+            link["refuri"] = url._replace(path=source_url(target, Path(app.outdir, name).parent)).geturl()
             continue
         if url.fragment and url.fragment not in anchors(app, target_name):
             log.warning("broken link: %s.md has no anchor #%s", target_name, url.fragment, location=link)

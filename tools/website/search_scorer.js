@@ -6,7 +6,7 @@ var Scorer = {
   term: 5,
   partialTerm: 2,
 
-  // Prefers pages whose title or a heading contains all words of the query, and puts contributors' pages last.
+  // Prefers pages whose title or a heading contains all words of the query, and puts the changelog last.
   score([page, , anchor, , score]) {
     const words = new URLSearchParams(location.search).get("q").toLowerCase().trim().split(/\s+/);
     const matches = (heading) => words.every((word) => heading.toLowerCase().includes(word));
@@ -15,7 +15,7 @@ var Scorer = {
     const hasHeading = Object.entries(alltitles).some(
       ([heading, places]) => matches(heading) && places.some(([place]) => place === number),
     );
-    if (/^(README|SECURITY|deploy\/|docs\/(?!design\/|dependencies|simulator))/.test(page)) score += 100;
+    if (page !== "CHANGELOG") score += 100;
     if (hasHeading) score += 20;
     if (matches(titles[number])) score += 10;
     if (anchor === `#${words.join("-")}`) score += 5;

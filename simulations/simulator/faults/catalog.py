@@ -5,7 +5,7 @@ The seed determines which faults a run has, and how intense they are. Each fault
 derived from the seed and the fault's name, so omitting one fault does not change the others.
 
 Each `_start_*` function is the `Fault.begin` of one entry in `FAULTS`: it chooses an intensity, schedules the
-fault's events, and returns a description of the intensity. docs/simulator.md describes all faults.
+fault's events, and returns a description of the intensity. docs/design/simulator.md lists them.
 """
 
 from __future__ import annotations

@@ -102,6 +102,7 @@ def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: Benchmar
     assert (outcome.exit_code, outcome.output) == (0, "")
     assert out.with_suffix(".json").read_text() == before
     assert out.read_text().startswith("# Benchmarks")
+    assert (tmp_path / "b-internal.md").read_text().startswith("# Internal benchmarks")
 
 
 def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:

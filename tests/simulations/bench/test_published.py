@@ -6,7 +6,16 @@ from dataclasses import replace
 from itertools import combinations
 from pathlib import Path
 
-from simulations.bench.published import BENCHMARKS_PAGE, SCALE_PAGE, benchmarks_page, scale_page
+import pytest
+
+from simulations.bench.page import Page
+from simulations.bench.published import (
+    BENCHMARKS_PAGE,
+    INTERNAL_PAGE,
+    SCALE_PAGE,
+    benchmarks_page,
+    scale_page,
+)
 from simulations.bench.results import BenchmarkRun, FleetRun, Results, Row, Table
 from simulations.bench.scale_tables import scale_tables
 
@@ -14,13 +23,16 @@ ROOT = Path(__file__).parents[3]
 PAGE = ROOT / "docs" / "reference" / "benchmarks.md"
 
 
-def test_the_benchmarks_are_those_of_their_file() -> None:
+@pytest.mark.parametrize(
+    ("name", "layout"), [(PAGE.name, BENCHMARKS_PAGE), ("benchmarks-internal.md", INTERNAL_PAGE)]
+)
+def test_the_benchmarks_are_those_of_their_file(name: str, layout: Page) -> None:
     """The page has all its sentences and rows, so a renamed row cannot vanish from it."""
-    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), BenchmarkRun)])
+    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), BenchmarkRun)], layout)
 
-    assert text == PAGE.read_text()
-    assert text.count("\n- ") == len(BENCHMARKS_PAGE.headlines)
-    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in BENCHMARKS_PAGE.excerpts)
+    assert text == PAGE.with_name(name).read_text()
+    assert text.count("\n- ") == len(layout.headlines)
+    assert text.count("\n| ") == sum(2 + len(excerpt.rows) for excerpt in layout.excerpts)
 
 
 def test_the_scale_page_is_that_of_its_file() -> None:

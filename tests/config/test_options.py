@@ -155,13 +155,14 @@ def test_variables_of_other_programs_are_ignored(name: str, tmp_path: Path) -> N
 
 
 def test_every_option_is_in_the_reference() -> None:
-    """The reference lists the key, flag and environment variable of every option."""
+    """The reference lists every key, and each flag or environment variable that does not follow from it."""
     page = Path(__file__).parents[2].joinpath("docs/reference/config.md").read_text()
     missing = [
         spelling
         for option in OPTIONS.values()
-        for spelling in (f"`{option.key}`", f"`{option.flag}", f"`{option.variable()}`")
-        if spelling not in page
+        for spelling in (option.key, option.flag, option.variable())
+        if spelling not in {f"--{option.key.replace('_', '-')}", f"WEAVEIPAM_{option.key.upper()}"}
+        and f"`{spelling}`" not in page
     ]
 
     assert [] == missing

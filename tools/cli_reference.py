@@ -11,7 +11,6 @@ import re
 import sys
 import textwrap
 from collections.abc import Iterable, Iterator
-from itertools import pairwise
 
 import click
 
@@ -19,8 +18,6 @@ from weaveipam.cli.program import program
 
 Options = dict[str, str]
 """The description of each option, by its flags and metavar as `--help` prints them."""
-SHARED_OPTIONS_MIN = 5
-"""A command that has this many options in common with the previous command refers to their descriptions."""
 
 
 def subcommands(parent: click.Context) -> Iterator[click.Context]:
@@ -95,20 +92,7 @@ def link_to(context: click.Context) -> str:
     return f"[`{path.removeprefix('weaveipam ')}`](#{path.replace(' ', '-')})"
 
 
-def merge_shared(options: Options, previous: click.Context) -> Options:
-    """Returns the options, with one row for all that the previous command has too, if there are many."""
-    described = options_of(previous)
-    shared = [flags for flags, text in options.items() if described.get(flags) == text]
-    if len(shared) < SHARED_OPTIONS_MIN:
-        return options
-    names = ", ".join(word.rstrip(",") for flags in shared for word in flags.split() if word.startswith("-"))
-    own = {flags: text for flags, text in options.items() if flags not in shared}
-    return own | {names: f"As for {link_to(previous)}."}
-
-
-def command_section(
-    context: click.Context, previous: click.Context, global_options: Options
-) -> Iterator[str]:
+def command_section(context: click.Context, global_options: Options) -> Iterator[str]:
     """Yields the Markdown blocks for one command, without repeating the global options."""
     yield f"### {context.command_path}"
     arguments = " ".join(context.command.collect_usage_pieces(context)).rstrip()
@@ -120,7 +104,7 @@ def command_section(
     if missing := [f"`{flags.split()[0]}`" for flags in global_options if flags not in options]:
         yield f"Not supported: {', '.join(missing)}."
     if own := {flags: text for flags, text in options.items() if global_options.get(flags) != text}:
-        yield format_options(merge_shared(own, previous))
+        yield format_options(own)
 
     examples = (context.command.epilog or "").partition("Examples:\n")[2]
     if examples:
@@ -143,8 +127,8 @@ def reference() -> Iterator[str]:
     yield "## All commands"
     yield format_table("Command", index)
 
-    for previous, context in pairwise([root, *commands]):
-        yield from command_section(context, previous, global_options)
+    for context in commands:
+        yield from command_section(context, global_options)
 
 
 if __name__ == "__main__":

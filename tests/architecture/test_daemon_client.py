@@ -11,7 +11,7 @@ PACKAGE = Path(__file__).resolve().parents[2] / "weaveipam"
 MAY_NAME_ROUTES = (
     "client/",
     "daemon/http/",
-    "cli/",  # commands print whole answers
+    "cli/support_bundle.py",  # stores each response under its path
     "daemon/offline.py",  # makes the answers of a stopped daemon for a support bundle
 )
 

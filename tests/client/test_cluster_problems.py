@@ -10,22 +10,22 @@ from weaveipam.client.cluster_problems import ClusterProblem, combine, problem_d
 from weaveipam.core.protocol.findings import Problem, Reference
 
 
-def member(name: str, version: str = "1", *problems: str, **options: str) -> dict[str, Any]:
+def member(name: str, version: str = "1", *problems: str, **options: str) -> Any:
     """The report of a member."""
     found = [{"kind": "k", "detail": detail} for detail in problems]
     return {"name": name, "version": version, "keys": ["a1"], "options": options, "problems": found}
 
 
-def checked(*reports: list[Problem]) -> dict[str, Any]:
+def checked(*reports: list[Problem]) -> Any:
     """The reports of the members a, b and so on."""
-    members = [
+    members: Any = [
         {**member(name), "problems": [*map(problem_document, problems)]}
         for name, problems in zip("abc", reports, strict=False)
     ]
     return {"members": members, "unanswered": []}
 
 
-def full_pool(size: int) -> dict[str, Any]:
+def full_pool(size: int) -> Any:
     """The usage of the pool p."""
     zeros = dict.fromkeys(("cooling", "free", "reserved", "unreachable"), 0)
     return {"name": "p", "family": 4, "size": size, "used": size, "nodes": [], **zeros}
@@ -33,7 +33,7 @@ def full_pool(size: int) -> dict[str, Any]:
 
 def test_equal_problems_are_listed_once() -> None:
     """A problem that several members report is listed once, with all those members."""
-    check = {"members": [member("a", "1", "x", "y"), member("b", "1", "x")], "unanswered": []}
+    check: Any = {"members": [member("a", "1", "x", "y"), member("b", "1", "x")], "unanswered": []}
 
     assert [(["a", "b"], "x"), (["a"], "y")] == [
         ([*problem.nodes], problem.detail) for problem in combine(check, "a")
@@ -50,7 +50,7 @@ def test_equal_problems_are_listed_once() -> None:
 )
 def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> None:
     """An unresponsive member is reported with how long it has been so, or with its own reason."""
-    silent = {"name": "c", "state": "dead", "seconds_in_state": since_s, "why": "upgrade it"}
+    silent: Any = {"name": "c", "state": "dead", "seconds_in_state": since_s, "why": "upgrade it"}
     (problem,) = combine({"members": [], "unanswered": [silent]}, "a")
 
     assert ["c"] == [*problem.nodes]
@@ -58,17 +58,19 @@ def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> N
 
 
 AWAY = {"kind": "owner-away", "detail": "Start c, d again"}
-DEAD = [{"name": name, "state": "dead", "seconds_in_state": 5, "advice": "start c, d again"} for name in "cd"]
+DEAD: Any = [
+    {"name": name, "state": "dead", "seconds_in_state": 5, "advice": "start c, d again"} for name in "cd"
+]
 
 
 @pytest.mark.parametrize("more", [{"findings": []}, {}], ids=["this release", "0.2.0"])
-def test_silent_members_are_one_problem(more: dict[str, Any]) -> None:
+def test_silent_members_are_one_problem(more: Any) -> None:
     """Unresponsive members form one problem, with the advice printed once, however reports are worded."""
-    members = [
+    members: Any = [
         {**member("a"), "problems": [AWAY]},
         {**member("b"), "problems": [{**AWAY, "detail": "taint"}]},
     ]
-    (problem,) = combine({"members": members, "unanswered": DEAD, **more}, "a")
+    (problem,) = combine({"members": members, "unanswered": DEAD} | more, "a")
 
     assert ("no-answer", ["c", "d"]) == (problem.kind, [*problem.nodes])
     assert 1 == problem.detail.lower().count("start c, d again")
@@ -76,7 +78,7 @@ def test_silent_members_are_one_problem(more: dict[str, Any]) -> None:
 
 def test_a_member_that_answers_is_not_to_be_started() -> None:
     """If only one member cannot reach another, the problem is that member's network, not a stopped daemon."""
-    members = [member("a"), {**member("b"), "problems": [AWAY]}, member("c"), member("d")]
+    members: Any = [member("a"), {**member("b"), "problems": [AWAY]}, member("c"), member("d")]
     (problem,) = combine({"members": members, "unanswered": [], "findings": []}, "a")
 
     assert ("owner-away", ["b"]) == (problem.kind, [*problem.nodes])
@@ -111,7 +113,7 @@ def test_full_pools_are_found(counts: dict[str, int], is_full: bool) -> None:
     counted = ("used", "cooling", "free", "set_apart", "unreachable")
     numbers = dict.fromkeys((*counted, "reserved"), 0) | counts
     size = sum(numbers[name] for name in counted)
-    pool = {"name": "p", "family": 4, "size": size, "nodes": [], **numbers}
+    pool: Any = {"name": "p", "family": 4, "size": size, "nodes": [], **numbers}
 
     assert is_full == bool(combine(checked(), "a", [pool]))
 
@@ -123,11 +125,11 @@ def test_pools_that_may_be_full(size: int, managed: list[str]) -> None:
     waiting = ClusterProblem("service-pending", "x", causes=(Reference("pool-full", "p"),), services=("a/b",))
 
     assert [] == combine(checked(), "a", [pool], managed)
-    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", [pool], managed)
+    (problem,) = combine(checked() | {"findings": [waiting.document()]}, "a", [pool], managed)
     assert ("pool-full", "p", ("a/b",)) == (problem.kind, problem.subject, problem.services)
-    away = [{**pool, "used": 0, "unreachable": size}]
+    away: Any = [{**pool, "used": 0, "unreachable": size}]
     assert "bring them back" in combine(checked(), "a", away, managed)[0].detail
-    (problem,) = combine({**checked(), "findings": [waiting.document()]}, "a", away, managed)
+    (problem,) = combine(checked() | {"findings": [waiting.document()]}, "a", away, managed)
     assert "bring them back" not in problem.detail
 
 
@@ -195,6 +197,6 @@ def test_a_restart_hides_only_what_it_explains(restarting: str, silent: str, kin
     unanswered = [member for member in DEAD if member["name"] in set(silent)]
     check |= {"findings": [], "unanswered": unanswered, "restarting": [*restarting]}
 
-    problems = combine(check, "a", [{**full_pool(8), "unreachable": 4}])
+    problems = combine(check, "a", [full_pool(8) | {"unreachable": 4}])
 
     assert {problem.kind for problem in problems} == kinds

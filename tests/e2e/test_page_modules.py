@@ -138,7 +138,7 @@ def report(name: str, **changes: object) -> dict[str, Any]:
 
 def checked(*reports: dict[str, Any], counts: Sequence[Any] = (), for_services: str = "") -> dict[str, Any]:
     """The model with these reports and counts, after the daemon has combined them."""
-    check = {"members": reports, "unanswered": []}
+    check: Any = {"members": reports, "unanswered": []}
     problems = [problem.document() for problem in combine(check, "a", counts, [for_services])]
     return {"check": {**check, "problems": problems}, "counts": counts}
 

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Unpack
 
 import click
 
@@ -22,11 +21,14 @@ from weaveipam.cli.common import (
 )
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
+from weaveipam.client import api
 from weaveipam.client.silent_members import advice_for, names_of
-from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.keys import workload_name
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 _key = click.option(
     "--key",
@@ -117,7 +119,7 @@ _ttl = click.option(
 )
 @_durable
 @_ttl
-def allocate(*, pools: tuple[str, ...], family: str | None, **options: Any) -> None:
+def allocate(*, pools: tuple[str, ...], family: str | None, **options: Unpack[api.AllocationOptions]) -> None:
     """
     Allocate addresses for a key.
 
@@ -138,7 +140,7 @@ def allocate(*, pools: tuple[str, ...], family: str | None, **options: Any) -> N
 @_kind
 @_durable
 @_ttl
-def claim(**body: Any) -> None:
+def claim(**body: Unpack[api.AllocationRequest]) -> None:
     """Allocate a specific address (a static IP)."""
     _allocate(body)
 
@@ -184,13 +186,11 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
     """
     if (key is None) == (address is None):
         raise click.UsageError("use either --key or --address")
-    segments = ("allocations",) if key is None else ("allocations", key)
     if node is None:
-        document = _release_locally(segments, key, address, network)
+        document = _release_locally(key, address, network)
     else:
-        path = path_of("v1", "cluster", *segments)
-        document = ask("DELETE", path + query_of(address=address, network=network, node=node))
-        _require_responses(document)
+        document = response = ask(api.release_at(node, key, network, address))
+        _require_responses(response)
     for warning in document.get("warnings", ()):
         note(f"warning: {warning}")
     if document["released"]:
@@ -199,7 +199,7 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
         emit(document, facts={"released": "nothing"})
 
 
-def _require_responses(document: Any) -> None:
+def _require_responses(document: responses.ClusterReleased) -> None:
     """Raises `Failure` if some member did not respond to a cluster-wide request."""
     if silent := document["unanswered"]:
         raise Failure(
@@ -208,30 +208,28 @@ def _require_responses(document: Any) -> None:
         )
 
 
-def _release_cluster_key(key: str, network: str | None) -> Any:
+def _release_cluster_key(key: str, network: str | None) -> list[responses.Allocation]:
     """
     Releases a cluster-wide key, and returns the released allocations.
 
     Raises:
         Failure: nothing was released, and a member that may hold the key did not respond.
     """
-    document = ask("DELETE", path_of("v1", "cluster", "keys", key) + query_of(network=network))
+    document = ask(api.release_cluster_key(key, network))
     if not document["released"]:
         _require_responses(document)
     return document["released"]
 
 
-def _release_locally(
-    segments: Sequence[str], key: str | None, address: str | None, network: str | None
-) -> Any:
+def _release_locally(key: str | None, address: str | None, network: str | None) -> responses.Released:
     """
     Releases a key or an address on the local daemon, and returns the daemon's response.
 
     If the daemon does not have the key, it is tried as a cluster-wide key. If there is still nothing to
-    release, this prints which other daemons have the allocation. `segments` is the request path after `/v1`.
+    release, this prints which other daemons have the allocation.
     """
     try:
-        document = ask("DELETE", path_of("v1", *segments) + query_of(address=address, network=network))
+        document = ask(api.release(key, network, address))
     except Refused as refused:
         if refused.reason == Reason.NOT_OWNER:
             _report_holders(key, address, network)
@@ -246,9 +244,8 @@ def _release_locally(
 def _report_holders(key: str | None, address: str | None, network: str | None) -> None:
     """Prints the command that releases the key or address, for each daemon that has it."""
     subject = key or address or ""
-    path = path_of("v1", "cluster", "lookup", subject)
     try:
-        document = ask_cluster("GET", path, network=network)
+        document = ask_cluster(api.lookup(subject, network))
     except (Refused, Unreachable):
         return  # no pool contains the address, or the daemon cannot query the cluster right now
     for allocation in document["found"]:
@@ -263,6 +260,6 @@ def _report_holders(key: str | None, address: str | None, network: str | None) -
         note(f"{allocation['node']} has {subject}. If it is no longer used, release it there: {command}")
 
 
-def _allocate(body: dict[str, Any]) -> None:
-    document = ask("POST", "/v1/allocations", body)
+def _allocate(body: api.AllocationRequest) -> None:
+    document = ask(api.allocate(body))
     emit(document, allocation_table([document]))

@@ -7,7 +7,7 @@ The `*_COLUMNS` constants use the notation of `output.Table`, in which `+` and `
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Literal
 
 import click
 
@@ -15,10 +15,13 @@ from ring.address import Family, format_address, parse_address, parse_range
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, ask, common, require_nonempty
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.watch_and_wait import watchable
-from weaveipam.client.sync_transport import path_of, query_of
+from weaveipam.client import api
 from weaveipam.core.protocol.keys import workload_name
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 ALLOCATION_COLUMNS = (
     "key range pool network prefix_length gateway node? durable+ ttl+ expires_at+ since+ labels?"
@@ -30,7 +33,7 @@ LIST_COLUMNS = (
 """The columns for a list of allocations that can belong to different pods or keys."""
 FREE_COLUMNS = "range key? pool owner owner_incarnation+"
 """The columns for an address that is not in use."""
-SPECIAL_USES = {
+SPECIAL_USES: Mapping[Literal["gateways", "excluded"], str] = {
     "gateways": "as the gateway of its pool",
     "excluded": "no, and its pool never allocates it",
 }
@@ -64,10 +67,11 @@ def allocations(*, pool: str | None, namespace: str | None, node: str | None, ev
     if everywhere and node is not None:
         raise click.UsageError("use either --all or --node")
     if everywhere or node is not None:
-        path = path_of("v1", "cluster", "allocations")
-        entries = ask_cluster("GET", path, pool=pool, namespace=namespace, node=node)["allocations"]
+        entries = ask_cluster(api.cluster_allocations(pool=pool, namespace=namespace, node=node))[
+            "allocations"
+        ]
     else:
-        entries = ask("GET", "/v1/allocations" + query_of(pool=pool))
+        entries = ask(api.allocations(pool))
         if namespace is not None:
             entries = [
                 allocation for allocation in entries if allocation["labels"].get("namespace") == namespace
@@ -99,9 +103,9 @@ def lookup(subject: str, network: str | None) -> None:
     Specify a pod as NAMESPACE/POD, and a Docker or Podman container by its name. The command searches all
     daemons. If the address is not allocated, it shows which daemon owns the address.
     """
-    document = ask_cluster("GET", path_of("v1", "cluster", "lookup", subject), network=network)
+    document = ask_cluster(api.lookup(subject, network))
     if document["found"]:
-        owner = {name: document[name] for name in ("owner", "owner_incarnation")}
+        owner = {"owner": document["owner"], "owner_incarnation": document["owner_incarnation"]}
         rows = [{**row, **owner} for row in allocation_rows(document["found"])]
         emit(document, Table(f"{LIST_COLUMNS} owner+ owner_incarnation+", rows))
     elif document["pool"] is None:
@@ -117,7 +121,7 @@ def lookup(subject: str, network: str | None) -> None:
 
 def _describe_special_use(name: str, address: tuple[Family, int]) -> str | None:
     """Returns the `SPECIAL_USES` text for an address in the pool `name`, or None if it can be allocated."""
-    pools = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
+    pools = [pool for pool in ask(api.POOLS) if pool["name"] == name]
     for field, use in SPECIAL_USES.items():
         ranges = [parse_range(text) for pool in pools for text in pool[field]]
         if any(family is address[0] and address[1] in addresses for family, addresses in ranges):
@@ -143,12 +147,12 @@ def _extract_address(subject: str) -> str | None:
         return None
 
 
-def allocation_table(allocations: Iterable[Mapping[str, Any]]) -> Table:
+def allocation_table(allocations: Iterable[responses.Allocation]) -> Table:
     """Returns a table of allocations, with one row for each address."""
     return Table(ALLOCATION_COLUMNS, list(allocation_rows(allocations)))
 
 
-def allocation_rows(allocations: Iterable[Mapping[str, Any]]) -> Iterator[dict[str, Any]]:
+def allocation_rows(allocations: Iterable[responses.Allocation]) -> Iterator[Row]:
     """Yields one row for each address, which combines its fields with those of its allocation."""
     for allocation in allocations:
         name = workload_name(allocation["key"], allocation["labels"])

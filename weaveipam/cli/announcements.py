@@ -10,6 +10,7 @@ import click
 from weaveipam.cli.common import ask, common, failing_on
 from weaveipam.cli.imports.announcers import preview_take_over
 from weaveipam.cli.output import Table, emit
+from weaveipam.client import api
 
 COLUMNS = "address services mode node here+ why"
 
@@ -27,7 +28,7 @@ def announcements(*, preview: bool) -> None:
         with failing_on(ValueError):
             print(json.dumps(preview_take_over(json.load(sys.stdin))))
         return
-    document = ask("GET", "/v1/announcements")
+    document = ask(api.ANNOUNCEMENTS)
     facts = {"note": document["why"]} if document["why"] else {}
     if nodes := document.get("responding_in_process"):
         facts["fallback"] = (

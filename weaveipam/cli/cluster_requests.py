@@ -7,21 +7,27 @@ did not reply in the `unanswered` field.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, TypeVar
 
 from weaveipam.cli.common import ask, ask_with_consensus, note
+from weaveipam.client import api
 from weaveipam.client.silent_members import names_of
-from weaveipam.client.sync_transport import query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
+if TYPE_CHECKING:
+    from weaveipam.client.responses import ClusterAllocations, ClusterFinding, ClusterPools, History
 
-def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
+
+R = TypeVar("R", bound="ClusterAllocations | ClusterFinding | ClusterPools | History")
+
+
+def ask_cluster(call: api.Call[R]) -> R:
     """
     Sends a request under `/v1/cluster`, and returns the response. Raises the same errors as `ask`.
 
     If some members did not respond, prints a warning with their names on standard error.
     """
-    document = ask(method, path + query_of(**parameters))
+    document = ask(call)
     if document["unanswered"]:
         silent = names_of(document["unanswered"])
         note(f"the result may be incomplete: no response from {silent}")
@@ -32,4 +38,4 @@ def require_current_pools(timeout_s: float) -> None:
     """Makes sure that the daemon knows the cluster's latest pools. Raises the same errors as `ask`."""
     # Any request that needs consensus brings the daemon up to date. The default network always exists, so
     # creating it changes nothing.
-    ask_with_consensus("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})
+    ask_with_consensus(api.create_network(DEFAULT_NETWORK, timeout_s))

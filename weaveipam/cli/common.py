@@ -1,9 +1,9 @@
 """
 Helpers that all commands share: errors and exit statuses, common options, and requests to the daemon.
 
-Commands send requests with `ask`, which uses the local socket, a remote daemon (`--host`) or a support bundle
-(`--bundle`), depending on the command line. They report errors by raising a `Failure`. A *decision* is a
-change that needs consensus among the daemons, such as a pool change.
+Commands pass the calls of `weaveipam.client.api` to `ask`, which uses the local socket, a remote daemon
+(`--host`) or a support bundle (`--bundle`), depending on the command line. They report errors by raising a
+`Failure`. A *decision* is a change that needs consensus among the daemons, such as a pool change.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, TypeVar
+from typing import IO, TYPE_CHECKING, TypeVar
 
 import click
 
@@ -35,6 +35,8 @@ from weaveipam.core.protocol.wording import SECONDS
 from weaveipam.errors import WeaveipamError
 
 if TYPE_CHECKING:
+    from weaveipam.client import responses
+    from weaveipam.client.api import Call
     from weaveipam.client.sync_transport import Transport
 
 C = TypeVar("C", bound=click.Command)
@@ -59,7 +61,7 @@ class Failure(click.ClickException):
     def __init__(self, *sentences: str) -> None:
         super().__init__("\n".join(" ".join(sentence.split()) for sentence in sentences))
 
-    def show(self, file: IO[Any] | None = None) -> None:
+    def show(self, file: IO[str] | None = None) -> None:
         """Prints the message, and prefixes each line with the program's name."""
         for line in self.message.splitlines():
             print(f"weaveipam: {line}", file=file or sys.stderr)
@@ -207,15 +209,9 @@ def reads_bundle() -> bool:
     return _flag(BUNDLE) is not None
 
 
-def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
+def ask(call: Call[T]) -> T:
     """
-    Sends a request to the daemon, and returns the decoded JSON response.
-
-    Args:
-        method: The HTTP method.
-        target: The path and the query string.
-        body: The request body, which is sent as JSON.
-        waits_s: How many seconds the request allows the daemon to wait before it responds.
+    Sends a request to the daemon, and returns its response.
 
     Raises:
         Refused: the daemon rejected the request.
@@ -224,24 +220,31 @@ def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> 
     """
     bundle = _flag(BUNDLE)
     if bundle is not None:
-        return _ask_bundle(bundle, method, target)
+        return _ask_bundle(bundle, call)
     with _convert_client_errors():
-        return client().ask(method, target, body, waits_s)
+        return call.read(client().ask(call.method, call.target, call.body, call.waits_s))
 
 
-def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
+def stream_allocations(
+    call: Call[responses.ClusterAllocations], unanswered: list[responses.SilentMember]
+) -> Iterator[responses.Allocation]:
     """
-    Streams the response to a GET request, which is a JSON object with lists of any length.
+    Yields the allocations of a cluster-wide listing as they arrive. Raises the same errors as `ask`.
 
-    Yields each list entry as a pair of the list's name and the entry. Raises the same errors as `ask`.
+    The members that did not respond are appended to `unanswered`, which is complete when the iteration ends.
     """
     bundle = _flag(BUNDLE)
     if bundle is not None:
-        lists = _ask_bundle(bundle, "GET", target)
-        yield from ((name, entry) for name, entries in lists.items() for entry in entries)
+        listing = _ask_bundle(bundle, call)
+        yield from listing["allocations"]
+        unanswered += listing["unanswered"]
         return
     with _convert_client_errors():
-        yield from client().entries(target)
+        for name, entry in client().entries(call.target):
+            if name == "allocations":
+                yield entry
+            elif name == "unanswered":
+                unanswered.append(entry)
 
 
 @contextmanager
@@ -261,40 +264,38 @@ def _convert_client_errors() -> Iterator[None]:
         raise Unreachable(str(error)) from None
 
 
-def _ask_bundle(file: str, method: str, target: str) -> Any:
+def _ask_bundle(file: str, call: Call[T]) -> T:
     """Returns the response that a support bundle has recorded for a request."""
     from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - slow to import
 
     with failing_on(BundleError):
-        return read_bundle(file).ask(method, target)
+        return call.read(read_bundle(file).ask(call.method, call.target))
 
 
-def ask_with_consensus(
-    method: str, path: str, timeout_s: float, body: object = None, **parameters: str | None
-) -> Any:
+def ask_with_consensus(call: Call[T]) -> T:
     """
     Sends a request that needs consensus, and returns the response. Raises the same errors as `ask`.
 
-    The daemon waits up to `timeout_s` for the decision. If the decision stalls on a dead member in the
+    The daemon waits up to `call.wait_s` for the decision. If the decision stalls on a dead member in the
     meantime, the reason is printed on standard error.
     """
-    from weaveipam.client.sync_transport import query_of  # noqa: PLC0415 - slow to import
-
     responded = threading.Event()
-    threading.Thread(target=_report_stalls, args=(client(), timeout_s, responded), daemon=True).start()
+    threading.Thread(target=_report_stalls, args=(client(), call.waits_s, responded), daemon=True).start()
     try:
-        return ask(method, path + query_of(wait=f"{timeout_s:g}", **parameters), body, waits_s=timeout_s)
+        return ask(call)
     finally:
         responded.set()
 
 
 def _report_stalls(daemon: Transport, timeout_s: float, responded: threading.Event) -> None:
     """Prints each new reason why decisions are stalled, until `responded` is set."""
+    from weaveipam.client.api import DECISIONS  # noqa: PLC0415 - slow to import
+
     will_continue = f"the command will continue automatically if the response arrives within {timeout_s:g} s"
     reported: set[str] = set()
     while not responded.wait(STALLED_POLL_S):
         with suppress(DaemonError):  # the main request reports connection errors
-            why = daemon.ask("GET", "/v1/decisions")["stalled"]
+            why = DECISIONS.read(daemon.ask(DECISIONS.method, DECISIONS.target))["stalled"]
             if why and why not in reported and not responded.is_set():
                 note(why)
                 if not reported:

@@ -10,6 +10,7 @@ import click
 from click.shell_completion import BashComplete, FishComplete, ShellComplete, ZshComplete
 
 from weaveipam.cli.common import ask, common
+from weaveipam.client import api
 
 Complete: TypeAlias = Callable[[click.Context, click.Parameter, str], list[str]]
 """The type of the `shell_complete` callback of an option or argument."""
@@ -35,19 +36,18 @@ def completion(shell: str) -> None:
 
 
 def _complete(
-    target: str, field: str, context: click.Context, _param: click.Parameter, prefix: str
+    list_names: Callable[[], list[str]], context: click.Context, _param: click.Parameter, prefix: str
 ) -> list[str]:
-    """Requests the list at `target`, and returns the values of `field` that start with `prefix`."""
+    """Returns the names from `list_names` that start with `prefix`."""
     try:
         with context.scope(cleanup=False):  # gives `ask` access to --socket and --host
-            document = ask("GET", target)
+            names = dict.fromkeys(list_names())
     except click.ClickException:
         return []  # an error message would garble the line that the user is typing
-    names = dict.fromkeys(entry[field] for entry in document)
     return [name for name in names if name.startswith(prefix)][:SHOWN_MAX]
 
 
-complete_pool: Complete = partial(_complete, "/v1/pools", "name")
-complete_member: Complete = partial(_complete, "/v1/members", "name")
-complete_network: Complete = partial(_complete, "/v1/networks", "name")
-complete_key: Complete = partial(_complete, "/v1/allocations", "key")
+complete_pool: Complete = partial(_complete, lambda: [pool["name"] for pool in ask(api.POOLS)])
+complete_member: Complete = partial(_complete, lambda: [member["name"] for member in ask(api.MEMBERS)])
+complete_network: Complete = partial(_complete, lambda: [network["name"] for network in ask(api.NETWORKS)])
+complete_key: Complete = partial(_complete, lambda: [entry["key"] for entry in ask(api.allocations())])

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import Failure, ask, ask_with_consensus, common, format_flag
 from weaveipam.cli.flags import timeout_option
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.pool import warn_about_pools
+from weaveipam.client import api
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 OPTION_COLUMNS = "option value source where+"
 POOL_COLUMNS = "name outcome detail"
@@ -31,7 +35,7 @@ def config() -> None:
     flag, an environment variable, the file, or the default. The pools are those currently in effect.
     Encryption keys are never shown.
     """
-    document = ask("GET", "/v1/config")
+    document = ask(api.CONFIG)
     if format_flag() is None:
         from weaveipam.config.toml_writer import toml_text  # noqa: PLC0415 - slow to import
 
@@ -61,14 +65,14 @@ def reload(*, timeout: float, dry_run: bool) -> None:
     created or updated for the whole cluster. Pools that are not in the file are left unchanged, as are pool
     settings that the file has never specified.
     """
-    document = ask_with_consensus("POST", "/v1/reload", timeout, dry_run="true" if dry_run else None)
+    document = ask_with_consensus(api.reload(dry_run=dry_run, wait_s=timeout))
     facts = {"taken over": document["applied"], "after a restart": document["restart"]}
     tables = [Table(POOL_COLUMNS, document["pools"])]
     if dry_run:
         tables.append(Table(CHANGE_COLUMNS, _change_rows(document)))
     emit(document, *tables, facts=facts)
     if not dry_run and (names := {pool["name"] for pool in document["pools"]}):
-        warn_about_pools(lambda: (pool for pool in ask("GET", "/v1/pools") if pool["name"] in names))
+        warn_about_pools(lambda: (pool for pool in ask(api.POOLS) if pool["name"] in names))
     refused = [
         f"pool {pool['name']}: {pool['detail']}" for pool in document["pools"] if pool["outcome"] == "refused"
     ]
@@ -76,13 +80,13 @@ def reload(*, timeout: float, dry_run: bool) -> None:
         raise Failure(*refused)
 
 
-def _change_rows(document: dict[str, Any]) -> list[dict[str, Any]]:
+def _change_rows(document: responses.Reload) -> list[Row]:
     """Returns one row for each setting that a reload would change: first the options, then the pools."""
     pools = ({"pool": pool["name"], **change} for pool in document["pools"] for change in pool["changes"])
     return [*document["options"], *pools]
 
 
-def _origins(document: dict[str, Any]) -> dict[str, tuple[Any, str]]:
+def _origins(document: responses.Configuration) -> dict[str, tuple[object, str]]:
     """Maps the name of each option to its value and a description of where the value comes from."""
     from weaveipam.config.config import OPTIONS  # noqa: PLC0415 - slow to import
 
@@ -97,7 +101,7 @@ def _origins(document: dict[str, Any]) -> dict[str, tuple[Any, str]]:
     return origins
 
 
-def _pools_comment(document: dict[str, Any]) -> str:
+def _pools_comment(document: responses.Configuration) -> str:
     """Returns the comment that introduces the pools in the TOML output."""
     if document["formed"]:
         return "The pools of the cluster."

@@ -7,15 +7,18 @@ another host, it is called *foreign* on that host, and *lent* on its owner.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import ask, common
 from weaveipam.cli.completion import complete_member
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
+from weaveipam.client import api
 from weaveipam.core.protocol.name_pools import are_name_addresses
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 TWICE_COLUMNS = "in_use_twice network by and_by"
 FOREIGN_COLUMNS = "foreign network key owner adopted owner_incarnation+"
@@ -40,7 +43,7 @@ def conflicts(context: click.Context) -> None:
     """
     if context.invoked_subcommand is not None:
         return
-    document = ask("GET", "/v1/conflicts")
+    document = ask(api.CONFLICTS)
     tables = [
         Table(TWICE_COLUMNS, [_duplicate_row(used) for used in document["twice"]]),
         Table(
@@ -74,18 +77,17 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
     This command changes nothing, because each address always has exactly one owner. It exists only for
     compatibility with existing scripts.
     """
-    body = {"range": contested, "owner": owner, "network": network}
-    document = ask("POST", "/v1/conflicts/resolve", body)
+    document = ask(api.resolve_conflict(contested, owner, network))
     emit(document, facts={"decided": document["detail"]})
 
 
-def _display_range(conflict: Mapping[str, Any]) -> str:
+def _display_range(conflict: responses.Place) -> str:
     """Returns the range of a conflict for display. An internal address is shown as "a name"."""
     # Sticky names and cluster-wide keys are hashed to hidden addresses (see `weaveipam.client.names`).
-    return "a name" if are_name_addresses([conflict["range"]]) else str(conflict["range"])
+    return "a name" if are_name_addresses([conflict["range"]]) else conflict["range"]
 
 
-def _duplicate_row(entry: Mapping[str, Any]) -> dict[str, Any]:
+def _duplicate_row(entry: responses.AddressesUsedTwice) -> Row:
     """Returns the table row for a duplicate IP."""
     by, and_by = (f"{holder['key']} at {holder['holder']}" for holder in entry["holders"])
     return {**entry, "in_use_twice": _display_range(entry), "by": by, "and_by": and_by}

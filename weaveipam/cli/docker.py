@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Any
+from typing import TypedDict, Unpack
 
 import click
 
@@ -14,6 +14,16 @@ from weaveipam.cli.flags import Decorator, log_format_of, log_format_option
 from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
 from weaveipam.system.log import PlainLog
+
+
+class _Options(TypedDict):
+    """The values of the command's options."""
+
+    listen: Path
+    docker_socket: Path
+    docker_pidfile: Path
+    interval_s: int
+    require_mac: bool
 
 
 def _path_option(flag: str, default: str, text: str) -> Decorator:
@@ -45,7 +55,7 @@ def _path_option(flag: str, default: str, text: str) -> Decorator:
     "get random MAC addresses, so the systemd unit disables this.",
 )
 @log_format_option
-def docker(*, log_format: str | None, **options: Any) -> None:
+def docker(*, log_format: str | None, **options: Unpack[_Options]) -> None:
     """
     Run the Docker IPAM driver.
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 import contextlib
 import json
 import time
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import Refused, Unreachable, ask, common, output_format
 from weaveipam.cli.output import Table, emit, print_progress, printable
-from weaveipam.client.sync_transport import query_of
+from weaveipam.client import api
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 COLUMNS = "at level+ event+ text"
 WAIT_S = 60.0
@@ -40,20 +42,19 @@ def events(*, follow: bool) -> None:
         with contextlib.suppress(KeyboardInterrupt):
             _follow()
     else:
-        document = ask("GET", "/v1/events")
+        document = ask(api.events())
         emit(document, Table(COLUMNS, document["events"]))
 
 
 def _follow() -> None:
     """Prints events as they occur, until the user interrupts the command."""
-    document = ask("GET", "/v1/events")
+    document = ask(api.events())
     last_error = ""
     while True:
         for event in document["events"]:
             _show(event)
         try:
-            query = query_of(after=str(document["last"]), wait=f"{WAIT_S:g}")
-            document = ask("GET", f"/v1/events{query}", waits_s=WAIT_S)
+            document = ask(api.events(document["last"], WAIT_S))
             last_error = ""
         except (Refused, Unreachable) as error:
             last_error = print_progress(f"weaveipam: {error.message}. Retrying", last_error)
@@ -61,7 +62,7 @@ def _follow() -> None:
             time.sleep(PAUSE_S)
 
 
-def _show(event: Mapping[str, Any]) -> None:
+def _show(event: responses.Event) -> None:
     """Prints one event, as a table row without a header or as a single line of JSON."""
     match output_format():
         case "table":

@@ -8,12 +8,13 @@ records the files, their resources and the results in a `Checkout`.
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import Failure, ask, client, common, format_flag, note, require_nonempty
-from weaveipam.cli.output import Table, emit, printable
+from weaveipam.cli.output import Row, Table, emit, printable
+from weaveipam.client import api
 
 if TYPE_CHECKING:
     from weaveipam.integrations.nephio.fill.resources import Checkout, Resource
@@ -84,7 +85,7 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     if settings.from_k8s_ipam:
         read_config_maps(checkout)
     if checkout.resources:
-        ask("GET", "/v1/status")  # exits with the usual status if the daemon is unreachable
+        ask(api.STATUS)  # exits with the usual status if the daemon is unreachable
         asyncio.run(run(checkout, client().endpoint.path, settings))
     elif not checkout.problems:
         checkout.notes.append("the files contain no NetworkInstance, IPPrefix or IPClaim")
@@ -104,7 +105,7 @@ def _print(checkout: Checkout, *, dry_run: bool, fills: bool) -> None:
         emit(document, *([Table(COLUMNS, rows)] if rows else []))
 
 
-def _row(resource: Resource) -> dict[str, Any]:
+def _row(resource: Resource) -> Row:
     fields = resource.fields or {}
     return {
         "where": resource.where,

@@ -53,7 +53,9 @@ def combine_options(*options: Decorator) -> Decorator:
     return add
 
 
-def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Decorator:
+def setting_option(
+    usage: str, text: str, *, key: str = "", type_: type | None = None, multiple: bool = False
+) -> Decorator:
     """
     Returns the command-line option for a setting of the configuration file.
 
@@ -64,13 +66,14 @@ def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Deco
             and also gets a `--no-...` form.
         text: The help text.
         key: The name of the command's parameter. By default, it is derived from the flag.
-        more: Additional arguments for `click.option`.
+        type_: The type of the value. By default, it is a string.
+        multiple: Whether the flag can be repeated.
     """
     flag, _, metavar = usage.partition(" ")
     name = key or flag.removeprefix("--").replace("-", "_")
     if not metavar:
         return click.option(f"{flag}/--no-{flag.removeprefix('--')}", name, default=None, help=text)
-    return click.option(flag, name, metavar=metavar, help=text, **more)
+    return click.option(flag, name, metavar=metavar, help=text, type=type_, multiple=multiple)
 
 
 def flags_of(options: Iterable[Option], *, without: Collection[str] = ()) -> Decorator:

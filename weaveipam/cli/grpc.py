@@ -6,7 +6,7 @@ import asyncio
 import grp
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict, Unpack
 
 import click
 
@@ -15,14 +15,29 @@ from weaveipam.cli.flags import log_format_of, log_format_option, parse_endpoint
 from weaveipam.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
+    from weaveipam.core.protocol.values import Endpoint
     from weaveipam.integrations.grpc.main import ServerSettings
 
 GROUP_MAX = (1 << 32) - 2
 """The highest valid GID. The next value is `(gid_t) -1`, which tells `chown` to leave the group unchanged."""
 PURELB_SOCKET = Path("/var/run/purelb/ipam.sock")
 _PATH = click.Path(path_type=Path)
+
+
+class _Options(TypedDict):
+    """The values of the command's options."""
+
+    listen: Path | None
+    group: int | None
+    tcp: Endpoint | None
+    tls_cert: Path | None
+    tls_key: Path | None
+    client_ca: Path | None
+    client_token: Path | None
+    insecure_nephio: Endpoint | None
+    nephio_namespaces: tuple[str, ...]
+    expire_claims: bool
+    max_calls: int
 
 
 def _parse_group(_context: click.Context, _option: click.Parameter, value: str | None) -> int | None:
@@ -93,7 +108,7 @@ def _parse_group(_context: click.Context, _option: click.Parameter, value: str |
     help="Maximum number of concurrent calls, and also of streams. Further calls are rejected.",
 )
 @log_format_option
-def grpc(*, log_format: str | None, **options: Any) -> None:
+def grpc(*, log_format: str | None, **options: Unpack[_Options]) -> None:
     """
     Run the gRPC API server.
 
@@ -117,19 +132,19 @@ def grpc(*, log_format: str | None, **options: Any) -> None:
         )
 
 
-def _build_settings(options: Mapping[str, Any]) -> ServerSettings:
+def _build_settings(options: _Options) -> ServerSettings:
     """Builds the server settings from the options. Raises `click.UsageError` if options conflict."""
     from weaveipam.integrations.grpc.main import ServerSettings  # noqa: PLC0415 - requires the grpc extra
     from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - requires the grpc extra
 
     tcp, listen, plain = None, options["listen"], options["insecure_nephio"]
-    files = [options[name] for name in ("tls_cert", "tls_key", "client_ca", "client_token")]
+    certificate, key = options["tls_cert"], options["tls_key"]
+    client_files = options["client_ca"], options["client_token"]
     if options["tcp"] is not None:
-        # The first two files are the certificate and its key.
-        if None in files[:2]:
+        if certificate is None or key is None:
             raise click.UsageError("--tcp always uses TLS. Set --tls-cert and --tls-key")
-        tcp = TlsPort(options["tcp"], *files)
-    elif any(files):
+        tcp = TlsPort(options["tcp"], certificate, key, *client_files)
+    elif any((certificate, key, *client_files)):
         raise click.UsageError("certificates and tokens apply only to a TCP port. Set --tcp HOST:PORT")
     if listen is None and tcp is None and plain is None:
         listen = PURELB_SOCKET

@@ -7,15 +7,19 @@ then a table of this node's pool usage.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from weaveipam.cli.check.cluster_check import problems_in
 from weaveipam.cli.common import Failure, ask, output_format, reads_bundle
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_usage import local_table, with_counts, without_name_pools
 from weaveipam.cli.quorum import read_quorum
+from weaveipam.client import api
 from weaveipam.client.silent_members import short_names
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 WAIT_S = 2
 """
@@ -23,7 +27,7 @@ How many seconds the daemon waits for other members. It is short, so that a hung
 """
 
 
-def show_status(document: Mapping[str, Any]) -> None:
+def show_status(document: responses.Status) -> None:
     """Prints a response from `/v1/status`. The table formats send additional requests for the details."""
     if output_format() not in {"table", "wide"}:
         emit(document, facts={"name": document["name"]})
@@ -46,13 +50,13 @@ def show_status(document: Mapping[str, Any]) -> None:
         facts["being removed"] = (
             f"{short_names(closed)}; weaveipam check shows when the addresses will be freed"
         )
-    tables = [local_table(with_counts(without_name_pools(document["pools"]), counts), document["name"])]
+    tables = [local_table(without_name_pools(with_counts(document["pools"], counts)), document["name"])]
     if document["conflicts"]:
         tables.append(Table("conflict", [{"conflict": sentence} for sentence in document["conflicts"]]))
     emit(document, *tables, facts=facts)
 
 
-def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
+def _assess(status: responses.Status) -> tuple[str, list[responses.ClusterPool]]:
     """
     Returns the verdict, and the cluster-wide counts of the pools if they are available.
 
@@ -62,10 +66,10 @@ def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
         return f"NOT READY: {status['why_not_ready']}", []
     if any("definition" not in pool for pool in status["pools"]):  # COMPAT(0.1.0, stored): support bundles
         return "UNKNOWN: this release is too old to be checked", []
-    query = "" if reads_bundle() else f"?wait={WAIT_S}&cached=true"
+    check = api.cluster_check(cached=not reads_bundle(), wait_s=WAIT_S)
     try:
-        counts = ask("GET", f"/v1/cluster/pools?wait={WAIT_S}")["pools"]
-        problems = problems_in(ask("GET", f"/v1/cluster/check{query}"))
+        counts = ask(api.usage(WAIT_S).allowing(0))["pools"]
+        problems = problems_in(ask(check.allowing(0)))
     except Failure as failure:
         return f"UNKNOWN: cannot check the cluster: {failure.message}", []
     if not problems:
@@ -74,15 +78,15 @@ def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
     return f"DEGRADED ({kinds}); run weaveipam check --all", counts
 
 
-def _read_members() -> list[dict[str, Any]]:
+def _read_members() -> list[responses.Member]:
     """Returns the members, or an empty list if the client's token is not allowed to list them."""
     try:
-        return list(ask("GET", "/v1/members"))
+        return ask(api.MEMBERS)
     except Failure:
         return []
 
 
-def _describe_members(status: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> str:
+def _describe_members(status: responses.Status, members: Sequence[responses.Member]) -> str:
     counts = f"{status['members_alive']} of {status['members_total']} alive"
     dead = [member["name"] for member in members if member["state"] == "dead" and not member["removed"]]
     if not dead:
@@ -90,13 +94,14 @@ def _describe_members(status: Mapping[str, Any], members: Sequence[Mapping[str, 
     return f"{counts}; {short_names(dead)} {'is' if len(dead) == 1 else 'are'} unreachable"
 
 
-def _describe_conflicts(status: Mapping[str, Any]) -> str:
+def _describe_conflicts(status: responses.Status) -> str:
     """
     Summarizes the conflicts that `weaveipam conflicts` lists, as a count for each kind.
 
     `responses.Status` explains the counters.
     """
-    counts = [f"{status[name]} {name}" for name in ("contested", "foreign", "lent") if status[name]]
+    kinds = {"contested": status["contested"], "foreign": status["foreign"], "lent": status["lent"]}
+    counts = [f"{count} {kind}" for kind, count in kinds.items() if count]
     if status["unadopted"]:
         counts.append(f"{status['unadopted']} foreign not yet protected by the owner")
     if status["twice"]:

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import click
 
 from weaveipam.cli.allocations import allocation_rows
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import common, note, require_nonempty
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.timestamps import parse_period
-from weaveipam.client.sync_transport import path_of
+from weaveipam.client import api
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 _POD_NAME = re.compile(r"(?![\d.]+$)[a-z0-9.-]+")
 """Matches text that could be a pod name without its namespace, and is not an IPv4 address."""
@@ -66,12 +69,8 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     last = until[1] if until else None
     if first and last and first > last:
         raise click.UsageError(f"--since {first} is later than --until {last}")
-    path = path_of("v1", "cluster", "history", subject)
-    document = ask_cluster("GET", path, at=first, until=last or _END_OF_TIME)
-    rows = [
-        _with_service_name(row)
-        for row in allocation_rows({**entry, **entry["allocation"]} for entry in document["entries"])
-    ]
+    document = ask_cluster(api.history(subject, at=first, until=last or _END_OF_TIME))
+    rows = [row for entry in document["entries"] for row in _entry_rows(entry)]
     network = "network" if any(row["network"] != DEFAULT_NETWORK for row in rows) else "network+"
     facts: dict[str, str] = {}
     if first or last:
@@ -82,7 +81,7 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     if document["more"]:
         note("older entries are omitted. To see them, use --at or --until")
     if not rows:
-        note(document["why_empty"])
+        note(str(document["why_empty"]))
     for gap in document["gaps"]:
         # A gap is a reason why entries may be missing. Gaps due to departed members are always reported, and
         # those due to unresponsive members never, because `ask_cluster` has listed them. Other gaps are
@@ -94,15 +93,16 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
         note(f"for a pod or Service, use: weaveipam history NAMESPACE/{subject}")
 
 
-def _with_service_name(row: dict[str, Any]) -> dict[str, Any]:
-    """Returns the row with the name of its Service, if any, in place of the key."""
-    labels = row["labels"]
+def _entry_rows(entry: responses.HistoryEntry) -> list[Row]:
+    """Returns a row for each address, with the name of its Service, if any, in place of the key."""
+    labels = entry["allocation"]["labels"]
+    service = {}
     if "namespace" in labels and "service" in labels:
-        return {**row, "pod_or_key": f"{labels['namespace']}/{labels['service']}"}
-    return row
+        service["pod_or_key"] = f"{labels['namespace']}/{labels['service']}"
+    return [{**entry, **row, **service} for row in allocation_rows([entry["allocation"]])]
 
 
-def _known_since(members: Sequence[Mapping[str, Any]]) -> str:
+def _known_since(members: Sequence[responses.MemberHistory]) -> str:
     """
     Returns the time from which the history is complete on all members, for display.
 
@@ -114,5 +114,5 @@ def _known_since(members: Sequence[Mapping[str, Any]]) -> str:
     ordered = sorted(members, key=lambda member: member["since"])
     longest, shortest = (datetime.fromisoformat(ordered[index]["since"]) for index in (0, -1))
     if shortest - longest < timedelta(minutes=1):
-        return str(ordered[-1]["since"])
+        return ordered[-1]["since"]
     return f"{ordered[-1]['since']} at all members; {ordered[0]['since']} at {ordered[0]['name']}"

@@ -9,9 +9,9 @@ allocated to a placeholder key that starts with `name/`.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,11 +19,20 @@ from weaveipam.cli.allocations import allocation_rows
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, ask, common, note, parse_duration, require_nonempty
 from weaveipam.cli.output import Table, emit
+from weaveipam.client import api
 from weaveipam.client.names import NAMED_RANGE
 from weaveipam.client.silent_members import names_of, short_time
-from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.keys import CLAIM, IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import IDLE_LABEL
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
+    class IdleName(responses.Allocation):
+        """The allocation of an idle name, and how long it has been idle if that is known."""
+
+        age_seconds: int | None
+
 
 COLUMNS = "name range node age pool network+ since+"
 PROGRESS_EVERY = 100
@@ -63,8 +72,8 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     """
     if release and namespace is None and older_than is None:
         raise click.UsageError("--release requires a filter: add --namespace or --older-than")
-    listing = ask_cluster("GET", "/v1/cluster/allocations", range=NAMED_RANGE)
-    names = [
+    listing = ask_cluster(api.cluster_allocations(within=NAMED_RANGE))
+    names: list[IdleName] = [
         {**entry, "age_seconds": _age_s(entry)}
         for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])
         if entry["key"].startswith(f"{IDLE_NAME_PREFIX}{namespace}/" if namespace else IDLE_NAME_PREFIX)
@@ -77,8 +86,9 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
     if release:
         names = list(_release_names(names, silent))
     rows = [
-        {**row, "age": None if row["age_seconds"] is None else short_time(row["age_seconds"])}
-        for row in allocation_rows(names)
+        {**row, "age": None if entry["age_seconds"] is None else short_time(entry["age_seconds"])}
+        for entry in names
+        for row in allocation_rows([entry])
     ]
     emit(names, Table(COLUMNS, rows), facts={"released": len(names)} if release else None)
     if release and silent:
@@ -87,14 +97,16 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
         )
 
 
-def _older_than(names: Sequence[dict[str, Any]], age_s: int) -> list[dict[str, Any]]:
+def _older_than(names: Sequence[IdleName], age_s: int) -> list[IdleName]:
     """Returns the names that have been idle for at least `age_s`, and warns about names of unknown age."""
     if nodes := sorted({entry["node"] for entry in names if entry["age_seconds"] is None}):
         note(f"skipped names of unknown age on {', '.join(nodes)}. Upgrade the daemons on these nodes")
     return [entry for entry in names if (entry["age_seconds"] or 0) >= age_s]
 
 
-def _release_names(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterator[dict[str, Any]]:
+def _release_names(
+    names: Sequence[IdleName], silent: dict[str, responses.SilentMember]
+) -> Iterator[IdleName]:
     """
     Releases the names that are still idle, and yields each one that was released.
 
@@ -103,8 +115,7 @@ def _release_names(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> I
     """
     for count, entry in enumerate(names, 1):
         if entry["node"] not in silent:
-            path = path_of("v1", "cluster", "allocations", entry["key"])
-            response = ask("DELETE", path + query_of(network=entry["network"], node=entry["node"]))
+            response = ask(api.release_at(entry["node"], entry["key"], entry["network"]))
             silent.update((member["name"], member) for member in response["unanswered"])
             if response["released"]:
                 yield entry
@@ -112,7 +123,7 @@ def _release_names(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> I
             note(f"{count} of {len(names)} names")
 
 
-def _age_s(entry: Mapping[str, Any]) -> int | None:
+def _age_s(entry: responses.Allocation) -> int | None:
     """Returns how many seconds a name has been idle, or None if its timestamp may predate its last use."""
     # COMPAT(0.3.0, stored): names released by that version lack the label, and their `since` is still the
     # time of the allocation.

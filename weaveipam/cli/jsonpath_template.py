@@ -11,7 +11,7 @@ import ast
 import json
 import re
 from collections.abc import Iterator
-from typing import Any, NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import jsonpath
 
@@ -48,7 +48,7 @@ def parse_template(text: str) -> list[Element]:
     return elements
 
 
-def fill_template(elements: list[Element], document: Any) -> str:
+def fill_template(elements: list[Element], document: object) -> str:
     """Renders a parsed template for a JSON document. Missing fields produce no output."""
     return "".join(_fill(elements, document))
 
@@ -108,7 +108,7 @@ def _compile_path(expression: str) -> Path:
         raise ValueError(f"{{{expression}}}: {error.args[0]}") from None
 
 
-def _fill(elements: list[Element], document: Any) -> Iterator[str]:
+def _fill(elements: list[Element], document: object) -> Iterator[str]:
     for element in elements:
         if isinstance(element, str):
             yield element
@@ -119,13 +119,13 @@ def _fill(elements: list[Element], document: Any) -> Iterator[str]:
             yield " ".join(map(_format_value, _find_values(element, document)))
 
 
-def _find_values(path: Path, document: Any) -> list[Any]:
+def _find_values(path: Path, document: object) -> list[object]:
     if isinstance(document, dict | list):
         return list(path.findall(document))
     return [document] if str(path) == "$" else []  # the library would parse a string as JSON
 
 
-def _format_value(value: Any) -> str:
+def _format_value(value: object) -> str:
     if value is None:
         return ""
     return value if isinstance(value, str) else json.dumps(value, sort_keys=True, separators=(",", ":"))

@@ -8,23 +8,24 @@ of the removed daemon (`KEPT_FROM_LABEL`) until a client requests it again.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, ask, note
 from weaveipam.cli.output import print_progress
+from weaveipam.client import api
 from weaveipam.client.silent_members import names_of, short_names
-from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, MANAGED_BY_LABEL
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 COUNTED_MAX = 10
 """The maximum number of removed daemons to count allocations for. Each count queries all members."""
 PROGRESS_EVERY = 500
 """How many allocations are released between progress messages."""
-
-ALLOCATIONS = path_of("v1", "cluster", "allocations")
 
 
 def report_kept(names: Sequence[str]) -> None:
@@ -34,7 +35,7 @@ def report_kept(names: Sequence[str]) -> None:
         return
     for name in names:
         with suppress(Failure):  # the removal has succeeded, so a failed count is not an error
-            if kept := ask_cluster("GET", ALLOCATIONS, label=f"{KEPT_FROM_LABEL}={name}")["allocations"]:
+            if kept := ask_cluster(_list_kept(name))["allocations"]:
                 heirs = short_names(sorted({allocation["node"] for allocation in kept}))
                 note(
                     f"kept {_describe(len(kept))} of {name}, now on {heirs}. Only if their machines are gone "
@@ -52,30 +53,33 @@ def release_kept(names: Sequence[str]) -> None:
         Failure: a member that may have some of the allocations did not respond.
     """
     for name in names:
-        listing = _require_complete(ask("GET", ALLOCATIONS + query_of(label=f"{KEPT_FROM_LABEL}={name}")))
+        listing = ask(_list_kept(name))
+        _require_complete(listing)
         kept = [
             allocation
             for allocation in listing["allocations"]
             if MANAGED_BY_LABEL not in allocation["labels"]
         ]
         for count, allocation in enumerate(kept, 1):
-            path = path_of("v1", "cluster", "allocations", allocation["key"])
             _require_complete(
-                ask("DELETE", path + query_of(network=allocation["network"], node=allocation["node"]))
+                ask(api.release_at(allocation["node"], allocation["key"], allocation["network"]))
             )
             if count % PROGRESS_EVERY == 0:
                 print_progress(f"weaveipam: released {count:,} of {len(kept):,}", "")
         note(f"released {_describe(len(kept))} of {name}")
 
 
-def _require_complete(document: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Returns a cluster-wide response unchanged, or raises `Failure` if some member did not respond."""
+def _list_kept(name: str) -> api.Call[responses.ClusterAllocations]:
+    return api.cluster_allocations(label=f"{KEPT_FROM_LABEL}={name}")
+
+
+def _require_complete(document: responses.ClusterAllocations | responses.ClusterReleased) -> None:
+    """Raises `Failure` if some member did not respond to a cluster-wide request."""
     if document["unanswered"]:
         raise Failure(
             f"the daemons are removed, but {names_of(document['unanswered'])} did not respond, so some "
             "durable allocations may not be released. Repeat the command when all members are reachable"
         )
-    return document
 
 
 def _describe(count: int) -> str:

@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.output import print_progress
+from weaveipam.client import api
 from weaveipam.client.silent_members import advice_for, short_names
 from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.daemon.keyring import new_key
@@ -23,13 +23,16 @@ from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import ApiError, Client, ConflictError
 from weaveipam.kube.keys import KeySecret, SecretContent
 
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
 PAUSE_S = 2.0
 """Seconds between polls of all members."""
 
 
 def rotate(timeout_s: float) -> None:
     """Replaces all keys with a new one. Each step waits up to `timeout_s` for the members."""
-    options = ask("GET", "/v1/config")["options"]
+    options = ask(api.CONFIG)["options"]
     if not options["kubernetes"]["value"] or options["keyring"]["value"]:
         raise Failure(
             "this daemon does not get its keys from the API server. Change the key file of each daemon: "
@@ -80,7 +83,7 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
     clock = asyncio.get_running_loop().time
     deadline, last_message = clock() + timeout_s, ""
     while True:
-        cluster_check = ask("GET", "/v1/cluster/check?cached=true")
+        cluster_check = ask(api.cluster_check(cached=True))
         lagging = _lagging_members(cluster_check, ring)
         if not lagging:
             return
@@ -107,11 +110,13 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
         await asyncio.sleep(PAUSE_S)
 
 
-def _lagging_members(cluster_check: Mapping[str, Any], ring: KeyRing) -> list[str]:
+def _lagging_members(cluster_check: responses.ClusterCheck, ring: KeyRing) -> list[str]:
     """Returns the names of the members that are not known to have `ring`, given a cluster check."""
     ids = [key.id for key in ring.keys]
     has_ring = {member["name"]: member["keys"] == ids for member in cluster_check["members"]}
     # Compare by name, because the earlier identity of a daemon that has lost its disk never responds.
-    members = (*cluster_check["members"], *cluster_check["unanswered"])
-    names = {member["name"] for member in members if not member.get("closed")}
+    names = {
+        *has_ring,
+        *(member["name"] for member in cluster_check["unanswered"] if not member.get("closed")),
+    }
     return sorted(name for name in names if not has_ring.get(name))

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import secrets
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import Failure, ask, common, note
 from weaveipam.cli.output import Table, emit
+from weaveipam.client import api
 from weaveipam.client.silent_members import short_names
-from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.keyring import KEY_BYTES, Key, format_keyring
 from weaveipam.core.protocol.text import decode_text
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 FILE_BYTES_MAX = 1 << 16
 """The maximum number of bytes to read from a key file. A full keyring is far smaller."""
@@ -46,7 +49,7 @@ def list_() -> None:
     MEMBERS lists the members that have not yet sent a packet with the active key. You can safely remove a key
     once no daemon lists any members for it.
     """
-    _show(ask("GET", "/v1/keyring"))
+    _show(ask(api.KEYS))
 
 
 @common(
@@ -80,7 +83,7 @@ def add(*, file: IO[bytes]) -> None:
     except ValueError as error:
         raise Failure(f"{file.name}: {error}") from None
     lines = (line.partition("#")[0].strip() for line in text.split("\n"))
-    _show(ask("POST", "/v1/keyring/keys", {"key": next(filter(None, lines), "")}))
+    _show(ask(api.add_key(next(filter(None, lines), ""))))
 
 
 @common("weaveipam keyring use 3fa1c8", remote=False)
@@ -88,7 +91,7 @@ def add(*, file: IO[bytes]) -> None:
 @click.argument("key_id", metavar="ID")
 def use(*, key_id: str) -> None:
     """Encrypt outgoing packets with this key. Add the key to all other daemons first."""
-    _show(ask("PUT", "/v1/keyring/used", {"id": key_id}))
+    _show(ask(api.use_key(key_id)))
     _warn_about_dead_members()
 
 
@@ -97,7 +100,7 @@ def use(*, key_id: str) -> None:
 @click.argument("key_id", metavar="ID")
 def remove(*, key_id: str) -> None:
     """Stop accepting a key. The command succeeds even if the key does not exist."""
-    _show(ask("DELETE", path_of("v1", "keyring", "keys", key_id)))
+    _show(ask(api.remove_key(key_id)))
     _warn_about_dead_members()
 
 
@@ -105,7 +108,7 @@ def remove(*, key_id: str) -> None:
 @keyring.command("reload")
 def reload() -> None:
     """Reload the daemon's key file after another program has modified it."""
-    _show(ask("POST", "/v1/keyring/reload"))
+    _show(ask(api.RELOAD_KEYS))
 
 
 @common(
@@ -132,14 +135,14 @@ def rotate(*, timeout: float) -> None:
     from weaveipam.cli import key_rotation  # noqa: PLC0415 - slow to import
 
     key_rotation.rotate(timeout)
-    _show(ask("GET", "/v1/keyring"))
+    _show(ask(api.KEYS))
 
 
 def _warn_about_dead_members() -> None:
     """Warns about dead members, which may have missed a step of the key rotation."""
     dead = [
         member["name"]
-        for member in ask("GET", "/v1/members")
+        for member in ask(api.MEMBERS)
         if member["state"] == "dead" and not member.get("removed") and not member.get("closed")
     ]
     if dead:
@@ -149,5 +152,5 @@ def _warn_about_dead_members() -> None:
         )
 
 
-def _show(document: list[dict[str, object]]) -> None:
+def _show(document: list[responses.Key]) -> None:
     emit(document, Table(KEY_COLUMNS, document))

@@ -13,7 +13,7 @@ from __future__ import annotations
 import sys
 import time
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -21,9 +21,12 @@ from weaveipam.cli.allocations import allocation_table
 from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common
 from weaveipam.cli.health import show_status
 from weaveipam.cli.output import Table, emit, print_progress
+from weaveipam.client import api
 from weaveipam.core.protocol.wording import same_reason
 
-PATH = "/v1/leave"
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
 POLL_S = 0.25
 """
 Seconds between progress polls.
@@ -63,12 +66,12 @@ def leave(*, dry_run: bool, cancel: bool) -> None:
     if dry_run and cancel:
         raise click.UsageError("use either --dry-run or --cancel")
     if dry_run:
-        document = ask("GET", PATH)
+        document = ask(api.DEPARTURE)
         _show(document)
         if document["state"] == "staying" and document["why"]:
             raise Failure(f"the daemon cannot leave: {document['why']}")
     elif cancel:
-        _show(ask("DELETE", PATH))
+        _show(ask(api.CANCEL_LEAVE))
     else:
         _leave()
 
@@ -76,10 +79,10 @@ def leave(*, dry_run: bool, cancel: bool) -> None:
 def _leave() -> None:
     """Starts the leave, and prints its progress until the daemon has left."""
     try:
-        document = ask("POST", PATH)
+        document = ask(api.LEAVE)
     except Refused:
         with suppress(Failure):  # a failure to list the obstacles must not hide the refusal
-            if obstacles := ask("GET", PATH)["obstacles"]:
+            if obstacles := ask(api.DEPARTURE)["obstacles"]:
                 emit(obstacles, allocation_table(obstacles))
         raise
     # A daemon that has left takes a new identity, so a different incarnation also means that it is done.
@@ -88,7 +91,7 @@ def _leave() -> None:
         while document["state"] == "leaving" and document["incarnation"] == incarnation:
             last = print_progress(_progress(document), last)
             time.sleep(POLL_S)
-            document = ask("GET", PATH)
+            document = ask(api.DEPARTURE)
     except Unreachable:
         why = "the daemon exited before it had left the cluster. Check its log, and restart it to continue"
         raise Unreachable(why) from None
@@ -101,7 +104,7 @@ def _leave() -> None:
     _show(document)
 
 
-def _show(document: dict[str, Any]) -> None:
+def _show(document: responses.Departure) -> None:
     facts = {
         "name": document["name"],
         "state": document["state"],
@@ -118,7 +121,7 @@ def _show(document: dict[str, Any]) -> None:
     emit(document, *tables, facts=facts)
 
 
-def _progress(document: dict[str, Any]) -> str:
+def _progress(document: responses.Departure) -> str:
     """Returns a progress line with the remaining addresses and what the daemon is waiting for."""
     receivers = ", ".join(f"{name} ({count})" for name, count in sorted(document["unacknowledged"].items()))
     transfers = f"; transfers in progress to {receivers}" if receivers else ""
@@ -141,7 +144,7 @@ def join() -> None:
     """
     last = ""
     try:
-        document = ask("POST", "/v1/join")
+        document = ask(api.JOIN)
         if document["state"] == "leaving":
             raise Failure("the daemon is leaving. Run weaveipam leave --cancel, or wait until it has left")
         while not document["ready"]:
@@ -150,7 +153,7 @@ def join() -> None:
                 print(why, file=sys.stderr, flush=True)
                 last = why
             time.sleep(POLL_S)
-            document = ask("GET", "/v1/status")
+            document = ask(api.STATUS)
     except KeyboardInterrupt:
         raise Failure("interrupted. The daemon is still joining; see weaveipam status") from None
     show_status(document)

@@ -6,7 +6,8 @@ import os
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, aclosing
-from typing import TYPE_CHECKING, Any, TypeVar
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -52,37 +53,37 @@ def netbox() -> None:
 @flags_of(NETBOX.options[key] for key in _ONLY_SYNC)
 @click.option("--once", is_flag=True, help="Synchronize once and exit, with status 1 if there were problems.")
 @click.option("--dry-run", is_flag=True, help="Show the differences and exit, without changing anything.")
-def sync(*, once: bool, dry_run: bool, **flags: Any) -> None:
+def sync(*, once: bool, dry_run: bool, config: Path | None, **flags: object) -> None:
     """
     Extend pools with blocks from NetBox, and mirror allocations to NetBox.
 
     The command runs in the foreground. It modifies and deletes only the NetBox records that it created.
     """
-    config = _load(flags)
+    loaded = _load(config, flags)
     if dry_run:
-        _show_differences(config)
+        _show_differences(loaded)
     elif once:
-        _run(config, _sync_once, quiet=True)
+        _run(loaded, _sync_once, quiet=True)
     else:
-        _run(config, lambda synchronizer: _sync_continuously(synchronizer, config))
+        _run(loaded, lambda synchronizer: _sync_continuously(synchronizer, loaded))
 
 
 @common("weaveipam netbox diff --config /etc/weaveipam/config.toml -o json", remote=False)
 @netbox.command()
 @_settings
-def diff(**flags: Any) -> None:
+def diff(*, config: Path | None, **flags: object) -> None:
     """
     List the differences between the cluster and NetBox.
 
     The command is read-only. It exits with status 4 if there are differences.
     """
-    if _show_differences(_load(flags)):
+    if _show_differences(_load(config, flags)):
         sys.exit(EXIT_PROBLEMS)
 
 
-def _load(flags: dict[str, Any]) -> NetBoxConfig:
+def _load(file: Path | None, flags: dict[str, object]) -> NetBoxConfig:
     values = {**flags, "socket": socket_flag()}
-    return load_or_fail(lambda: load_netbox(values, os.environ, flags["config"]))
+    return load_or_fail(lambda: load_netbox(values, os.environ, file))
 
 
 def _show_differences(config: NetBoxConfig) -> bool:

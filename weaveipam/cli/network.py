@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import ask, ask_with_consensus, common, consensus_timeout_option
 from weaveipam.cli.completion import complete_network
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.sync_transport import path_of
+from weaveipam.client import api
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 COLUMNS = "name pools families size owned used"
 CHANGED_COLUMNS = "name exists"
@@ -32,7 +35,7 @@ def network() -> None:
 @consensus_timeout_option
 def create(*, name: str, timeout: float) -> None:
     """Create a network. The command succeeds even if the network already exists."""
-    _show(ask_with_consensus("POST", "/v1/networks", timeout, {"name": name}))
+    _show(ask_with_consensus(api.create_network(name, timeout)))
 
 
 @common("weaveipam network delete red")
@@ -41,7 +44,7 @@ def create(*, name: str, timeout: float) -> None:
 @consensus_timeout_option
 def delete(*, name: str, timeout: float) -> None:
     """Delete a network that has no pools. The command succeeds even if the network does not exist."""
-    _show(ask_with_consensus("DELETE", path_of("v1", "networks", name), timeout))
+    _show(ask_with_consensus(api.delete_network(name, timeout)))
 
 
 @common("weaveipam network list", "weaveipam network list -o json")
@@ -52,9 +55,9 @@ def networks() -> None:
 
     SIZE counts addresses in the whole cluster, whereas OWNED and USED count only this daemon's addresses.
     """
-    document = ask("GET", "/v1/networks")
+    document = ask(api.NETWORKS)
     emit(document, Table(COLUMNS, document))
 
 
-def _show(document: dict[str, Any]) -> None:
+def _show(document: responses.NetworkChanged) -> None:
     emit(document, Table(CHANGED_COLUMNS, [document]))

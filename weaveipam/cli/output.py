@@ -17,13 +17,15 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from shutil import get_terminal_size
 from textwrap import wrap
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from weaveipam.cli.common import Failure, note, output_format
 from weaveipam.cli.flags import JSONPATH
 from weaveipam.core.protocol.wording import short_count
 
 T = TypeVar("T")
+Row: TypeAlias = Mapping[str, object]
+"""A table row, which maps field names to values. Rows are only printed, so their values can have any type."""
 
 PROGRESS_S = 2.0
 """Seconds between progress messages."""
@@ -32,7 +34,7 @@ _UNBROKEN = re.compile(r"(?=.*[.:])[0-9a-fTZ.:/,-]+")
 
 
 class Table(NamedTuple):
-    """A table to print. Each row maps field names to values."""
+    """A table to print."""
 
     columns: str
     """
@@ -41,7 +43,7 @@ class Table(NamedTuple):
     `-o wide` shows all columns. The other formats omit a column whose name ends in `+`, and omit one that
     ends in `?` if it is empty in every row.
     """
-    rows: Sequence[Mapping[str, Any]]
+    rows: Sequence[Row]
     caption: str = ""
     """A line to print above the table."""
 
@@ -77,7 +79,7 @@ def with_progress(items: Collection[T], text: str) -> Iterator[T]:
         progress.step()
 
 
-def emit(document: object, *tables: Table, facts: Mapping[str, Any] | None = None) -> None:
+def emit(document: object, *tables: Table, facts: Mapping[str, object] | None = None) -> None:
     """
     Prints the result of a command in the selected output format.
 
@@ -115,7 +117,7 @@ def print_progress(line: str, last: str) -> str:
     return line
 
 
-def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
+def _print(document: object, tables: Sequence[Table], facts: Mapping[str, object]) -> None:
     match output_format():
         case "json":
             print(json.dumps(document, indent=2, sort_keys=True))
@@ -139,7 +141,7 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
                 _print_table(table, wide=format_name == "wide")
 
 
-def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
+def _print_names(tables: Sequence[Table], facts: Mapping[str, object]) -> None:
     """Prints the `name` format for use in scripts: the names, or else the keys or the first column."""
     if "name" in facts:
         print(_format_cell(facts["name"]))
@@ -153,7 +155,7 @@ def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
             print(name)
 
 
-def _print_facts(facts: Mapping[str, Any]) -> None:
+def _print_facts(facts: Mapping[str, object]) -> None:
     width = max((len(name) for name in facts), default=0)
     for name, value in facts.items():
         print(f"{name:{width}}  {_format_cell(value)}")
@@ -176,7 +178,7 @@ def _print_table(table: Table, *, wide: bool) -> None:
         _print_plain(headers, rows, numeric)
 
 
-def _is_shown(column: str, rows: Sequence[Mapping[str, Any]]) -> bool:
+def _is_shown(column: str, rows: Sequence[Row]) -> bool:
     return column[-1] not in "+?" or (column[-1] == "?" and any(row.get(column[:-1]) for row in rows))
 
 

@@ -17,8 +17,8 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import click
 
@@ -27,7 +27,10 @@ from weaveipam.cli.completion import complete_member
 from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.kept_allocations import release_kept, report_kept
 from weaveipam.cli.output import Table, emit, print_progress
-from weaveipam.client.sync_transport import path_of
+from weaveipam.client import api
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 POLL_S = 0.5
 """Seconds between progress polls."""
@@ -108,17 +111,15 @@ def remove(
         raise click.UsageError("a NAME is empty. Check the variables of your script")
     if force:
         _confirm(names)
-    body: dict[str, Any] = {"force": force}
+    options: dict[str, bool | list[str]] = {"force": force}
     if survivors is not None:
-        body["survivors"] = [name for name in survivors.split(",") if name]
+        options["survivors"] = [name for name in survivors.split(",") if name]
     deadline = time.monotonic() + timeout
     last_message = ""
     identities = names
     while True:
         try:
-            response = ask(
-                "POST", path_of("v1", "peers", identities[0], "remove"), {"also": [*identities[1:]], **body}
-            )
+            response = ask(api.remove_members(identities, options))
         except Failure as failure:
             # Retry only if the daemon has responded before. It may be restarting, in which case it does not
             # know all member names yet.
@@ -140,7 +141,7 @@ def remove(
         time.sleep(POLL_S)
 
 
-def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_survivors: bool) -> None:
+def _handle_durable(removed: Sequence[responses.Identity], *, release: bool, had_survivors: bool) -> None:
     """Releases the durable allocations of the removed daemons, or reports where they have moved."""
     names = sorted({member["name"] for member in removed})
     if release:
@@ -152,7 +153,7 @@ def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_
 
 
 def _report(
-    response: Mapping[str, Any],
+    response: responses.RollCall,
     names: Sequence[str],
     identities: Sequence[str],
     last_message: str,
@@ -183,7 +184,7 @@ def _confirm(names: Sequence[str]) -> None:
         raise Failure("the names do not match, so nothing was done")
 
 
-def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
+def _identities_of(names: Sequence[str], fenced: Sequence[responses.Identity]) -> tuple[str, ...]:
     """
     Replaces each name with the identities of that name that are being removed, if any are known yet.
 
@@ -196,13 +197,13 @@ def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) ->
     return tuple(member for name in names for member in identities.get(name, [name]))
 
 
-def _is_done(response: Mapping[str, Any], identities: Sequence[str]) -> bool:
+def _is_done(response: responses.RollCall, identities: Sequence[str]) -> bool:
     """Returns whether all `identities` are removed, and no newer identity of theirs is pending."""
     pending = _names_and_identities(response["fenced"]).union(response["awaited"])
     return _names_and_identities(response["removed"]) >= set(identities) and pending.isdisjoint(identities)
 
 
-def _is_decided(response: Mapping[str, Any], identities: Sequence[str]) -> bool:
+def _is_decided(response: responses.RollCall, identities: Sequence[str]) -> bool:
     """Returns whether the removal of all `identities` is decided, but some addresses are not yet freed."""
     closed, removed = (
         _names_and_identities(response.get("closed", ())),
@@ -212,19 +213,19 @@ def _is_decided(response: Mapping[str, Any], identities: Sequence[str]) -> bool:
     return not closed.isdisjoint(identities) and closed | removed >= set(identities) and not is_newer_awaited
 
 
-def _newer_identities(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def _newer_identities(names: Sequence[str], removed: Sequence[responses.Identity]) -> list[responses.Member]:
     """Returns the members that have one of these names, but an identity that has not been removed."""
     removed_incarnations = {member["incarnation"] for member in removed}
     return [
         member
-        for member in ask("GET", "/v1/members")
+        for member in ask(api.MEMBERS)
         if member["name"] in names
         and member["state"] != "left"
         and member["incarnation"] not in removed_incarnations
     ]
 
 
-def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], deadline: float) -> bool:
+def _finish(names: Sequence[str], removed: Sequence[responses.Identity], deadline: float) -> bool:
     """
     Prints the removed identities, and returns True.
 
@@ -239,7 +240,7 @@ def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], deadline
     return True
 
 
-def _report_newer_identities(newer: Sequence[Mapping[str, Any]]) -> None:
+def _report_newer_identities(newer: Sequence[responses.Member]) -> None:
     """Warns about newer identities that remain. Raises `Failure` if one of them is not responding either."""
     for member in newer:
         remedy = f"weaveipam peer remove {_identity(member)}"
@@ -254,16 +255,16 @@ def _report_newer_identities(newer: Sequence[Mapping[str, Any]]) -> None:
         )
 
 
-def _names_and_identities(identities: Sequence[Mapping[str, Any]]) -> set[str]:
+def _names_and_identities(identities: Sequence[responses.Identity]) -> set[str]:
     """Returns both forms of each identity: `NAME` and `NAME#INCARNATION`."""
     return {name for member in identities for name in (member["name"], _identity(member))}
 
 
-def _identity(member: Mapping[str, Any]) -> str:
+def _identity(member: responses.Identity) -> str:
     return f"{member['name']}#{member['incarnation']}"
 
 
-def _next_step(response: Mapping[str, Any], names: Sequence[str]) -> str:
+def _next_step(response: responses.RollCall, names: Sequence[str]) -> str:
     """Returns what the user should do about a removal that has not completed in time."""
     if response.get("needs_survivors"):
         return "repeat the command with all remaining daemons in --survivors"
@@ -282,7 +283,7 @@ def _next_step(response: Mapping[str, Any], names: Sequence[str]) -> str:
     return CONTINUES_MESSAGE if others or response["agreed"] else "repeat the command to continue"
 
 
-def _describe_decided(response: Mapping[str, Any], names: Sequence[str]) -> str:
+def _describe_decided(response: responses.RollCall, names: Sequence[str]) -> str:
     """Describes the progress of a removal that is decided, but has not yet freed the addresses."""
     closed = f"the removal of {', '.join(names)} is decided"
     if not response["awaited"]:
@@ -290,7 +291,7 @@ def _describe_decided(response: Mapping[str, Any], names: Sequence[str]) -> str:
     return f"{closed}. The addresses will be freed after a response from {', '.join(response['awaited'])}"
 
 
-def _describe_undecided(response: Mapping[str, Any]) -> str:
+def _describe_undecided(response: responses.RollCall) -> str:
     """Describes the progress of a removal that is not yet decided."""
     parts = []
     if response["agreed"]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -22,8 +22,11 @@ from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
 from weaveipam.cli.pool_usage import POOL_COLUMNS, cluster_rows, node_tables, read_cluster_counts, with_counts
 from weaveipam.cli.status import pools
-from weaveipam.client.sync_transport import path_of
+from weaveipam.client import api
 from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 COLUMNS = "name network ranges gateways excluded+ disabled kind+"
 
@@ -87,7 +90,7 @@ def create(
     network: str | None,
     disabled: bool,
     timeout: float,
-    **options: Any,
+    **options: object,
 ) -> None:
     """Create a pool. It is safe to repeat the command."""
     table = table_of_options(name, options)
@@ -95,7 +98,7 @@ def create(
         raise click.UsageError("add a --range, or a --file that has ranges")
     more = {"parent": parent, "selector": selector, "network": network, "disabled": disabled}
     table |= {key: value for key, value in more.items() if value}
-    _change("POST", "/v1/pools", timeout, table)
+    _change(api.create_pool(table, timeout))
 
 
 @common(
@@ -128,7 +131,7 @@ def create(
 )
 @_drain
 @consensus_timeout_option
-def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **options: Any) -> None:
+def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **options: object) -> None:
     """
     Change the settings of a pool.
 
@@ -148,7 +151,7 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
     table = table_of_options(name, options) | dict.fromkeys(clear) | additions
     if len(table) == 1 and not is_replacement:
         raise click.UsageError("add an option that changes the pool")
-    _change("PUT" if is_replacement else "PATCH", path_of("v1", "pools", name), timeout, table, drain=drain)
+    _change(api.change_pool(name, table, timeout, replace=is_replacement, drain=drain))
 
 
 @common("weaveipam pool delete blue", "weaveipam pool delete blue --drain --timeout 3600")
@@ -158,7 +161,7 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
 @consensus_timeout_option
 def delete(*, name: str, drain: bool, timeout: float) -> None:
     """Delete a pool that is not in use. The command succeeds even if the pool does not exist."""
-    _change("DELETE", path_of("v1", "pools", name), timeout, drain=drain)
+    _change(api.delete_pool(name, timeout, drain=drain))
 
 
 @common("weaveipam pool disable blue")
@@ -167,7 +170,7 @@ def delete(*, name: str, drain: bool, timeout: float) -> None:
 @consensus_timeout_option
 def disable(*, name: str, timeout: float) -> None:
     """Stop allocating from a pool. Existing allocations are kept."""
-    _change("POST", path_of("v1", "pools", name, "disable"), timeout)
+    _change(api.switch_pool(name, timeout, enabled=False))
 
 
 @common("weaveipam pool enable blue")
@@ -176,7 +179,7 @@ def disable(*, name: str, timeout: float) -> None:
 @consensus_timeout_option
 def enable(*, name: str, timeout: float) -> None:
     """Resume allocating from a disabled pool."""
-    _change("POST", path_of("v1", "pools", name, "enable"), timeout)
+    _change(api.switch_pool(name, timeout, enabled=True))
 
 
 @common("weaveipam pool show blue", "weaveipam pool show blue -o json | jq .definition")
@@ -192,17 +195,16 @@ def show(*, name: str) -> None:
     In JSON and YAML output, the "cluster" field has the cluster-wide counts, and the other fields describe
     only this daemon.
     """
-    matches = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
+    matches = [pool for pool in ask(api.POOLS) if pool["name"] == name]
     if not matches:
         raise Failure(f"no-such-pool: there is no pool {name}. To list the pools: weaveipam pools")
-    matches = with_counts(matches, read_cluster_counts())
-    rows = cluster_rows(matches)
-    emit(matches[0], Table(POOL_COLUMNS, rows), *node_tables(rows))
+    counted = with_counts(matches, read_cluster_counts())
+    emit(counted[0], Table(POOL_COLUMNS, cluster_rows(counted)), *node_tables(counted))
 
 
-def _change(method: str, path: str, timeout: float, body: object = None, *, drain: bool = False) -> None:
+def _change(call: api.Call[responses.PoolChanged]) -> None:
     """Sends a pool change, waits for the decision, and prints the resulting pool."""
-    document = ask_with_consensus(method, path, timeout, body, drain="true" if drain else None)
+    document = ask_with_consensus(call)
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
     for warning in document.get("warnings", ()):
@@ -211,14 +213,14 @@ def _change(method: str, path: str, timeout: float, body: object = None, *, drai
         warn_about_pools(lambda: [pool])
 
 
-def warn_about_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None:
+def warn_about_pools(changed: Callable[[], Iterable[responses.ChangedPool]]) -> None:
     """
     Warns if a pool that was just changed contains the address of a node, or ignores some of its settings.
 
     `changed` returns the pools to check. Errors are ignored, because the change has already succeeded.
     """
     with suppress(Failure, Refused):
-        members = ask("GET", "/v1/members")
+        members = ask(api.MEMBERS)
         for document in changed():
             table = document["definition"]
             for warning in filter(None, (node_in_pool(table, members), ignored_settings(table))):

@@ -38,7 +38,7 @@ def _option(setting: Setting) -> Decorator:
         setting.flag,
         setting.help,
         key=setting.key,
-        type=int if setting.type is Type.NUMBER else None,
+        type_=int if setting.type is Type.NUMBER else None,
         multiple=setting.type not in {Type.NAME, Type.TEXT, Type.SELECTOR, Type.SWITCH, Type.NUMBER},
     )
 

@@ -7,13 +7,23 @@ huge IPv6 range of a dual-stack pool would hide that its IPv4 range is full.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from weaveipam.cli.cluster_requests import ask_cluster
 from weaveipam.cli.common import Failure, Unreachable, note, output_format
-from weaveipam.cli.output import Table
+from weaveipam.cli.output import Row, Table
+from weaveipam.client import api
 from weaveipam.core.protocol.name_pools import are_name_addresses
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
+    class CountedPool(responses.Pool):
+        """A pool, and its cluster-wide counts by family. They are empty if they are unavailable."""
+
+        cluster: list[responses.ClusterPool]
+
 
 POOL_COLUMNS = (
     "name ranges size owned used cooling free unreachable network+ withheld+ kind+ parent+ gateways+ "
@@ -23,19 +33,19 @@ POOL_COLUMNS = (
 NODE_COLUMNS = "node pool family owned used free refill_below cooling incarnation"
 """The columns for each node's share of a pool."""
 _NODE_COUNTS = ("owned", "used", "cooling", "free")
-_UNCOUNTED = {**dict.fromkeys((*_NODE_COUNTS, "set_apart", "family")), "nodes": ()}
+_UNCOUNTED = dict.fromkeys((*_NODE_COUNTS, "set_apart", "family"))
 """The empty counts that are shown for a pool while the daemon cannot query the other members."""
 
 
-def without_name_pools(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def without_name_pools(pools: Iterable[CountedPool]) -> list[CountedPool]:
     """Drops the hidden pools in which the daemons store sticky names and cluster-wide keys."""
     return [pool for pool in pools if not are_name_addresses(pool["ranges"])]
 
 
-def read_cluster_counts() -> list[dict[str, Any]]:
+def read_cluster_counts() -> list[responses.ClusterPool]:
     """Returns the cluster-wide counts of all pools. If they are unavailable, prints why and returns `[]`."""
     try:
-        return list(ask_cluster("GET", "/v1/cluster/pools")["pools"])
+        return ask_cluster(api.usage())["pools"]
     except Unreachable:
         raise
     except Failure as failure:
@@ -44,51 +54,54 @@ def read_cluster_counts() -> list[dict[str, Any]]:
 
 
 def with_counts(
-    pools: Iterable[Mapping[str, Any]], counts: Iterable[Mapping[str, Any]]
-) -> list[dict[str, Any]]:
+    pools: Iterable[responses.Pool], counts: Iterable[responses.ClusterPool]
+) -> list[CountedPool]:
     """Returns the pools with the field `cluster`, which lists their cluster-wide counts by family."""
-    by_name: dict[str, list[Mapping[str, Any]]] = {}
+    by_name: dict[str, list[responses.ClusterPool]] = {}
     for entry in counts:
         by_name.setdefault(entry["name"], []).append(entry)
     return [{**pool, "cluster": by_name.get(pool["name"], [])} for pool in pools]
 
 
-def cluster_rows(pools: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Returns the table rows with the cluster-wide usage of `pools`, which come from `with_counts`."""
-    rows: list[dict[str, Any]] = []
+def cluster_rows(pools: Iterable[CountedPool]) -> list[Row]:
+    """Returns the table rows with the cluster-wide usage of `pools`."""
+    rows: list[Row] = []
     for pool in pools:
-        rows += ({**row, "owned": sum(node["owned"] for node in row["nodes"])} for row in _family_rows(pool))
+        for counts in pool["cluster"]:
+            owned = sum(node["owned"] for node in counts["nodes"])
+            rows.append({**_family_row(pool, counts), "owned": owned})
         if not pool["cluster"]:
             rows.append({**pool, **_UNCOUNTED})
     return rows
 
 
-def node_tables(rows: Iterable[Mapping[str, Any]]) -> list[Table]:
+def node_tables(pools: Iterable[CountedPool]) -> list[Table]:
     """Returns the table that breaks down `cluster_rows` by node, if the output format is `wide`."""
     if output_format() != "wide":
         return []
     shares = [
-        {**node, "node": node["name"], "pool": row["name"], "family": row["family"]}
-        for row in rows
-        for node in row["nodes"]
+        {**node, "node": node["name"], "pool": pool["name"], "family": counts["family"]}
+        for pool in pools
+        for counts in pool["cluster"]
+        for node in counts["nodes"]
     ]
     return [Table(NODE_COLUMNS, shares)]
 
 
-def local_table(pools: Iterable[Mapping[str, Any]], node: str) -> Table:
-    """Returns the table of one node's usage of `pools`, which come from `with_counts`."""
-    rows: list[dict[str, Any]] = []
+def local_table(pools: Iterable[CountedPool], node: str) -> Table:
+    """Returns the table of one node's usage of `pools`."""
+    rows: list[Row] = []
     for pool in pools:
-        for row in _family_rows(pool):
-            own: Mapping[str, int] = next((share for share in row["nodes"] if share["name"] == node), {})
-            rows.append({**row, **{count: own.get(count, 0) for count in _NODE_COUNTS}})
+        for counts in pool["cluster"]:
+            own: Row = next((share for share in counts["nodes"] if share["name"] == node), {})
+            rows.append({**_family_row(pool, counts), **{count: own.get(count, 0) for count in _NODE_COUNTS}})
         if not pool["cluster"]:
             rows.append(_row_without_counts(pool))
     caption = "Pool usage on this node (only SIZE and UNREACHABLE are cluster-wide):"
     return Table(POOL_COLUMNS, rows, caption)
 
 
-def _row_without_counts(pool: Mapping[str, Any]) -> dict[str, Any]:
+def _row_without_counts(pool: responses.Pool) -> Row:
     """
     Returns the row for a pool whose cluster-wide counts are unavailable.
 
@@ -100,12 +113,15 @@ def _row_without_counts(pool: Mapping[str, Any]) -> dict[str, Any]:
     return {**pool, **_UNCOUNTED, "size": None, "unreachable": None}
 
 
-def _family_rows(pool: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
-    """Yields a row for each IP family of a pool, with that family's counts and ranges."""
-    for counts in pool["cluster"]:
-        keys = pool.keys() & {"ranges", "gateways", "excluded"}
-        ranges = {key: _of_family(pool[key], counts["family"]) for key in keys}
-        yield {**pool, **counts, **ranges}
+def _family_row(pool: responses.Pool, counts: responses.ClusterPool) -> Row:
+    """Returns the row for one IP family of a pool, with that family's counts and ranges."""
+    # COMPAT(0.1.0, stored): the pools in that release's support bundles can lack these fields.
+    fields = {
+        "ranges": pool["ranges"],
+        "gateways": pool.get("gateways", []),
+        "excluded": pool.get("excluded", []),
+    }
+    return {**pool, **counts, **{key: _of_family(texts, counts["family"]) for key, texts in fields.items()}}
 
 
 def _of_family(ranges: Sequence[str], family: int) -> list[str]:

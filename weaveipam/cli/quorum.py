@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NamedTuple
 
 from ring.ring import Peer
 from weaveipam.cli.common import Failure, ask
+from weaveipam.client import api
 from weaveipam.core.rules import RULES
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 
 class Quorum(NamedTuple):
@@ -29,16 +33,16 @@ class Quorum(NamedTuple):
         return f"LOST ({counts}); pools cannot be changed, and new nodes cannot join"
 
 
-def read_quorum(members: Iterable[Mapping[str, Any]]) -> Quorum:
-    """Asks the daemon for the electors, and looks up their state in `members`, a `/v1/members` response."""
+def read_quorum(members: Iterable[responses.Member]) -> Quorum:
+    """Asks the daemon for the electors, and looks up their state in `members`."""
     try:
-        electors = frozenset(map(peer_of, ask("GET", "/v1/decisions")["electors"]))
+        electors = frozenset(map(peer_of, ask(api.DECISIONS)["electors"]))
     except Failure:
         electors = frozenset()
     running = (peer_of(member) for member in members if member["state"] in {"alive", "suspect"})
     return Quorum(electors, electors.intersection(running))
 
 
-def peer_of(identity: Mapping[str, Any]) -> Peer:
+def peer_of(identity: responses.Identity) -> Peer:
     """Converts an identity from an HTTP API response to a `Peer`."""
     return Peer(identity["name"], int(identity["incarnation"], 16))

@@ -8,15 +8,15 @@ are ranges with a single owner.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import click
 
 from weaveipam.cli.common import Failure, ask, common
 from weaveipam.cli.completion import complete_network
 from weaveipam.cli.health import show_status
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.pool_usage import (
     cluster_rows,
     node_tables,
@@ -26,7 +26,10 @@ from weaveipam.cli.pool_usage import (
 )
 from weaveipam.cli.quorum import peer_of, read_quorum
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
-from weaveipam.client.sync_transport import query_of
+from weaveipam.client import api
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 CLUSTER_POOL_COLUMNS = (
     "name family size used free cooling unreachable set_apart+ network+ ranges+ kind+ parent+ gateways+ "
@@ -58,11 +61,12 @@ def status(*, wait: bool, timeout: float) -> None:
     The table shows this node's share of each pool, with one row per IP family. JSON and YAML output describe
     only this daemon.
     """
-    document: dict[str, Any] = {}
+    document: responses.Status
 
     def attempt() -> str:
-        document.update(ask("GET", "/v1/status"))
-        return "" if document["ready"] else str(document["why_not_ready"])
+        nonlocal document
+        document = ask(api.STATUS)
+        return "" if document["ready"] else document["why_not_ready"]
 
     repeat_until(attempt, timeout if wait else 0)
     show_status(document)
@@ -86,10 +90,9 @@ def members() -> None:
 
     You can also run this command as weaveipam nodes or weaveipam peers.
     """
-    document = ask("GET", "/v1/members")
-    electors = read_quorum(document).electors
-    for member in document:
-        member["elector"] = peer_of(member) in electors if electors else None
+    listed = ask(api.MEMBERS)
+    electors = read_quorum(listed).electors
+    document = [{**member, "elector": peer_of(member) in electors if electors else None} for member in listed]
     emit(document, Table(MEMBER_COLUMNS, document))
 
 
@@ -112,7 +115,7 @@ def ring(network: str | None, family: str | None) -> None:
 
     The second table shows each daemon's share of the addresses.
     """
-    document = ask("GET", "/v1/ring" + query_of(network=network, family=family))
+    document = ask(api.ring(network, family))
     networks = {run["network"] for run in document}
     table = Table(RING_COLUMNS, document)
     if len(networks) > 1:  # two networks can have the same addresses
@@ -139,13 +142,13 @@ def pools() -> None:
     In JSON and YAML output, the "cluster" field has the cluster-wide counts, and the other fields describe
     only this daemon.
     """
-    document = ask("GET", "/v1/pools")
-    document = with_counts(document, read_cluster_counts() if document else [])
-    rows = cluster_rows(without_name_pools(document))
-    emit(document, Table(CLUSTER_POOL_COLUMNS, rows), *node_tables(rows))
+    listed = ask(api.POOLS)
+    document = with_counts(listed, read_cluster_counts() if listed else [])
+    shown = without_name_pools(document)
+    emit(document, Table(CLUSTER_POOL_COLUMNS, cluster_rows(shown)), *node_tables(shown))
 
 
-def _shares(runs: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
+def _shares(runs: Iterable[responses.Run]) -> list[Row]:
     """Returns one row for each daemon's share of each network and IP family, given the ring's ranges."""
     owned: Counter[tuple[str, int, str, str]] = Counter()
     sizes: Counter[tuple[str, int]] = Counter()

@@ -21,7 +21,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TypeVar
 
 import click
 
@@ -29,9 +29,12 @@ from weaveipam import __version__
 from weaveipam.cli.common import Failure, client, common
 from weaveipam.cli.flags import config_option
 from weaveipam.cli.output import Table, emit
+from weaveipam.client import api
 from weaveipam.client.bundle import NOTES
 from weaveipam.client.errors import DaemonError, UnreachableError
 from weaveipam.errors import WeaveipamError
+
+T = TypeVar("T")
 
 RECORDED_PATHS: Mapping[str, str] = {
     "/v1/status": "the state of this daemon",
@@ -78,10 +81,10 @@ class _Contents:
     def add(self, name: str, content: bytes, description: str) -> None:
         self.files[name], self.descriptions[name] = content, description
 
-    def document(self, path: str) -> Any:
-        """Returns the decoded response for an API path, or None if it was not recorded."""
-        content = self.files.get(_file_of(path))
-        return None if content is None else json.loads(content)
+    def response(self, call: api.Call[T]) -> T | None:
+        """Returns the response to a request, or None if it was not recorded."""
+        content = self.files.get(_file_of(call.target))
+        return None if content is None else call.read(json.loads(content))
 
 
 @common(
@@ -109,7 +112,8 @@ def support_bundle(*, file: str | None, config: Path | None) -> None:
         _read_disk(contents, config or (CONFIG_FILE if CONFIG_FILE.exists() else None), status_error)
     _read_log(contents)
     at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    node = str((contents.document("/v1/status") or {"name": socket.gethostname()})["name"])
+    status = contents.response(api.STATUS)
+    node = status["name"] if status else socket.gethostname()
     notes = {
         "at": at,
         "node": node,
@@ -135,7 +139,7 @@ def _ask_daemon(contents: _Contents) -> str:
             if isinstance(error, UnreachableError) and not contents.files:
                 return str(error)
             contents.missing[path] = str(error)
-    return contents.missing.get("/v1/status", "")
+    return contents.missing.get(api.STATUS.target, "")
 
 
 def _read_disk(contents: _Contents, file: Path | None, status_error: str) -> None:
@@ -155,7 +159,7 @@ def _read_disk(contents: _Contents, file: Path | None, status_error: str) -> Non
         for path, document in stored_responses(config, status_error).items():
             if _file_of(path) not in contents.files:
                 contents.add(_file_of(path), _json(document), f"{RECORDED_PATHS[path]}, as on the disk")
-        if contents.document("/v1/status") is None:
+        if contents.response(api.STATUS) is None:
             why = f"{status_error}; {config.data_dir} contains no daemon data. Specify the daemon's --config"
     except (OSError, WeaveipamError) as error:
         why = f"{status_error}; {error}"
@@ -180,7 +184,7 @@ def _without_secrets(contents: _Contents) -> Mapping[str, bytes]:
     Responses and logs never contain these secrets, but users may have put them in the wrong place, such as a
     comment in the configuration file.
     """
-    config = contents.document("/v1/config")
+    config = contents.response(api.CONFIG)
     token = b""
     if config is not None:
         with contextlib.suppress(OSError):  # there is no token, or only the daemon can read it

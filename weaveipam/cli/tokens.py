@@ -7,7 +7,7 @@ import click
 from weaveipam.cli.common import ask, common, format_flag
 from weaveipam.cli.completion import complete_pool
 from weaveipam.cli.output import Table, emit
-from weaveipam.client.sync_transport import path_of
+from weaveipam.client import api
 
 COLUMNS = "name scope pools created"
 
@@ -42,7 +42,7 @@ def create(*, name: str, read_only: bool, pools: tuple[str, ...]) -> None:
     """Create and print a token. It is shown only once, because the daemon stores only its hash."""
     if read_only == bool(pools):
         raise click.UsageError("use either --read-only or --pool NAME")
-    document = ask("POST", "/v1/tokens", {"name": name, "pools": pools})
+    document = ask(api.create_token(name, pools))
     if format_flag() is None:
         print(document["token"])
     else:
@@ -53,7 +53,7 @@ def create(*, name: str, read_only: bool, pools: tuple[str, ...]) -> None:
 @token.command("list")
 def tokens() -> None:
     """List the names and scopes of the tokens."""
-    document = ask("GET", "/v1/tokens")
+    document = ask(api.TOKENS)
     emit(document, Table(COLUMNS, document))
 
 
@@ -62,5 +62,5 @@ def tokens() -> None:
 @click.argument("name", metavar="NAME")
 def revoke(*, name: str) -> None:
     """Revoke a token immediately, and list the remaining tokens. Its allocations are kept."""
-    document = ask("DELETE", path_of("v1", "tokens", name))
+    document = ask(api.revoke_token(name))
     emit(document, Table(COLUMNS, document))

@@ -9,6 +9,7 @@ import socket
 import click
 
 from weaveipam.cli.common import Failure, ask, client, common
+from weaveipam.client import api
 from weaveipam.system.signals import stop_event
 
 HOST = "127.0.0.1"
@@ -33,7 +34,7 @@ def ui(*, port: int) -> None:
 
     The command prints a single-use login URL. Press Ctrl-C to stop it.
     """
-    ask("GET", "/v1/status")  # fails early, with advice, if the daemon is unreachable
+    ask(api.STATUS)  # fails early, with advice, if the daemon is unreachable
     try:
         with socket.create_server((HOST, port)) as listener:
             asyncio.run(_serve(listener))

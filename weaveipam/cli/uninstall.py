@@ -13,6 +13,7 @@ from cni import install
 from cni.attached_pods import attached_pods
 from weaveipam.cli.common import Failure, common, failing_on
 from weaveipam.cli.output import print_progress
+from weaveipam.client import api
 from weaveipam.client.errors import RefusedError, UnreachableError
 from weaveipam.client.sync_transport import Transport
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
@@ -153,7 +154,7 @@ def _keep_node_ready(root: Path, cni_dirs: Sequence[tuple[str, str]]) -> None:
 def _daemon_responds(socket: Path) -> bool:
     """Returns whether a daemon responds on this socket, even if only with an error."""
     try:
-        Transport(str(socket)).ask("GET", "/v1/status")
+        Transport(str(socket)).ask(api.STATUS.method, api.STATUS.target)
     except UnreachableError:
         return False
     except RefusedError:

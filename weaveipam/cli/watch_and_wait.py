@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout
 from functools import wraps
-from typing import Any
 
 import click
 
@@ -29,7 +28,7 @@ def watchable(command: F) -> F:
     """Adds `--watch` to a read-only command."""
 
     @wraps(command)
-    def watch_or_run(*arguments: Any, watch: bool, **options: Any) -> None:
+    def watch_or_run(*arguments: object, watch: bool, **options: object) -> None:
         if not watch:
             command(*arguments, **options)
             return

@@ -14,9 +14,10 @@ from contextlib import aclosing
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from weaveipam.client import operations
+from weaveipam.client.api import Call
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.errors import DaemonError, NotFoundError
-from weaveipam.client.operations import Call, Listing
+from weaveipam.client.operations import Listing
 from weaveipam.client.results import Allocation, Change
 from weaveipam.client.runner import RETRY_S, Retries, check_timeouts, copy_signature, endpoint_of
 from weaveipam.client.sync_transport import TIMEOUT_S

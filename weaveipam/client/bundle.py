@@ -13,11 +13,14 @@ import tarfile
 from collections.abc import Collection, Iterable, Mapping
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from ring.address import Family, parse_address, parse_range
 from weaveipam.core.protocol.keys import workload_name
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 LOOKUP = "/v1/cluster/lookup/"
 NOTES = "notes.json"
@@ -82,14 +85,14 @@ class Bundle:
         return json.loads(content)
 
     @cached_property
-    def _allocations(self) -> list[dict[str, Any]]:
+    def _allocations(self) -> list[responses.Allocation]:
         """The allocations of all daemons, or only the local ones if the cluster-wide list is missing."""
         if "v1/cluster/allocations.json" in self._files:
-            allocations: list[dict[str, Any]] = self._document("/v1/cluster/allocations")["allocations"]
+            allocations: list[responses.Allocation] = self._document("/v1/cluster/allocations")["allocations"]
             return allocations
         status = self._document("/v1/status")
-        node = {"node": status["name"], "node_incarnation": status["incarnation"]}
-        return [{**allocation, **node} for allocation in self._document("/v1/allocations")]
+        own: list[responses.Allocation] = self._document("/v1/allocations")
+        return [{**entry, "node": status["name"], "node_incarnation": status["incarnation"]} for entry in own]
 
     @cached_property
     def _unanswered(self) -> list[dict[str, Any]]:
@@ -128,12 +131,13 @@ class Bundle:
             if location["pool"] is None and not found:
                 raise BundleError(f"{subject} is in no pool of network {network or 'default'}")
         local = next((allocation for allocation in matches if allocation["node"] == self.notes["node"]), None)
+        shown = None
         if local is not None:
             if location["pool"] is None:
                 location = {"pool": local["addresses"][0]["pool"], "owner": local["node"]}
                 location["owner_incarnation"] = local["node_incarnation"]
-            local = {name: value for name, value in local.items() if not name.startswith("node")}
-        return {**location, "allocation": local, "found": found, "unanswered": self._unanswered}
+            shown = {name: value for name, value in local.items() if not name.startswith("node")}
+        return {**location, "allocation": shown, "found": found, "unanswered": self._unanswered}
 
     def _locate(self, address: tuple[Family, int], network: str) -> dict[str, Any]:
         """Returns the pool that contains an address and the daemon that owns it, as response fields."""

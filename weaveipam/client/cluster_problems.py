@@ -10,10 +10,11 @@ responses of earlier releases. A *silent* member is one that did not respond.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from weaveipam.client.documents import Document
 from weaveipam.client.silent_members import advice_for, names_of, short_names
 from weaveipam.core.protocol.finding_kinds import classify
 from weaveipam.core.protocol.findings import (
@@ -31,8 +32,6 @@ from weaveipam.core.protocol.findings import (
 
 if TYPE_CHECKING:  # slow to import, and commands do not need it
     from weaveipam.client import responses
-
-Document = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +75,10 @@ def problem_document(problem: Problem) -> responses.Problem:
 
 
 def combine(
-    check: Document, local_name: str, pools: Iterable[Document] = (), managed: Collection[str] = ()
+    check: responses.ClusterCheck,
+    local_name: str,
+    pools: Iterable[responses.ClusterPool] = (),
+    managed: Collection[str] = (),
 ) -> list[ClusterProblem]:
     """
     Returns the problems of the whole cluster.
@@ -104,7 +106,7 @@ def combine(
     return without_symptoms(problems, (problem for problem in problems if problem.kind != NOT_READY))
 
 
-def restart_suspects(check: Document) -> set[str]:
+def restart_suspects(check: responses.ClusterCheck) -> set[str]:
     """Returns the members that are silent, or that report a problem which a restart could explain."""
     return {member["name"] for member in check["unanswered"]} | {
         member["name"]
@@ -113,15 +115,17 @@ def restart_suspects(check: Document) -> set[str]:
     }
 
 
-def not_restarting(unanswered: Iterable[Document], restarting: Collection[str]) -> list[Document]:
+def not_restarting(
+    unanswered: Iterable[responses.SilentMember], restarting: Collection[str]
+) -> list[responses.SilentMember]:
     """Returns the silent members that no restart explains. An earlier identity never returns."""
     return [member for member in unanswered if member["name"] not in restarting or member.get("earlier")]
 
 
-def _without_restarts(check: Document) -> Document:
+def _without_restarts(check: responses.ClusterCheck) -> responses.ClusterCheck:
     """Returns `check` without the silent members and the reports that its `restarting` members explain."""
     unanswered = not_restarting(check["unanswered"], check["restarting"])
-    members = []
+    members: list[responses.MemberReport] = []
     for member in check["members"]:
         expected = set(() if unanswered else ABSENCE_KINDS)
         if member["name"] in check["restarting"]:
@@ -132,9 +136,9 @@ def _without_restarts(check: Document) -> Document:
     return {**check, "members": members, "unanswered": unanswered}
 
 
-def _merge_reports(members: Iterable[Document]) -> Iterator[ClusterProblem]:
+def _merge_reports(members: Iterable[responses.MemberReport]) -> Iterator[ClusterProblem]:
     """Yields the members' problems, with one entry for all nodes that report the same."""
-    groups: dict[tuple[str, str], tuple[Document, list[str]]] = {}
+    groups: dict[tuple[str, str], tuple[responses.Problem, list[str]]] = {}
     for member in members:
         for report in member["problems"]:
             # The text of `requests-refused` has each node's own count and example.
@@ -148,7 +152,7 @@ def _merge_reports(members: Iterable[Document]) -> Iterator[ClusterProblem]:
         yield problem
 
 
-def _summarize_silent_reports(local_name: str, check: Document) -> Iterator[ClusterProblem]:
+def _summarize_silent_reports(local_name: str, check: responses.ClusterCheck) -> Iterator[ClusterProblem]:
     """Yields at most one problem that replaces all members' reports about silent members."""
     reports = {
         member["name"]: ClusterProblem.of(report)
@@ -174,10 +178,12 @@ def _summarize_silent_reports(local_name: str, check: Document) -> Iterator[Clus
         yield ClusterProblem(next(iter(reports.values())).kind, detail, nodes=tuple(reports))
 
 
-def silent_problems(unanswered: Iterable[Document], others: Iterable[ClusterProblem]) -> list[ClusterProblem]:
+def silent_problems(
+    unanswered: Iterable[responses.SilentMember], others: Iterable[ClusterProblem]
+) -> list[ClusterProblem]:
     """Returns a problem for each group of silent members with the same advice, unless `others` names them."""
     covered = {name for problem in others if problem.kind == NO_ANSWER for name in problem.nodes}
-    by_advice: dict[str, list[Document]] = {}
+    by_advice: dict[str, list[responses.SilentMember]] = {}
     for member in unanswered:
         if member["name"] not in covered:
             by_advice.setdefault(_advice(member), []).append(member)
@@ -191,7 +197,7 @@ def silent_problems(unanswered: Iterable[Document], others: Iterable[ClusterProb
     ]
 
 
-def _advice(member: Document) -> str:
+def _advice(member: responses.SilentMember) -> str:
     """Returns the advice about a silent member, with a leading space, or "" if there is none."""
     if member["state"] == "alive":
         return " It is alive, so check its log, and that packets pass to it and back."
@@ -204,7 +210,7 @@ def _advice(member: Document) -> str:
     return " " + ". ".join(step[0].upper() + step[1:] for step in steps)
 
 
-def _differences(members: Sequence[Document]) -> Iterator[ClusterProblem]:
+def _differences(members: Sequence[responses.MemberReport]) -> Iterator[ClusterProblem]:
     """Yields a problem for each setting that should be the same on all members, but is not."""
     yield from _compare(members, "version", lambda it: it["version"], "Run the same release on all nodes.")
     for option in sorted({option for member in members for option in member["options"]}):
@@ -219,7 +225,7 @@ def _differences(members: Sequence[Document]) -> Iterator[ClusterProblem]:
 
 
 def _compare(
-    members: Sequence[Document], setting: str, value: Callable[..., object], advice: str
+    members: Sequence[responses.MemberReport], setting: str, value: Callable[..., object], advice: str
 ) -> Iterator[ClusterProblem]:
     """
     Yields a problem if `value(member)` differs between members. `setting` names the compared setting.
@@ -241,7 +247,7 @@ def _compare(
 
 
 def _full_pools(
-    pools: Iterable[Document], managed: Collection[str], others: Sequence[ClusterProblem]
+    pools: Iterable[responses.ClusterPool], managed: Collection[str], others: Sequence[ClusterProblem]
 ) -> Iterator[ClusterProblem]:
     """
     Yields a problem for each pool that has no free address, with the Services in `others` that wait for it.

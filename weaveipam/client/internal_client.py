@@ -8,15 +8,38 @@ request.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, TypedDict, Unpack, cast
 
-from weaveipam.client import operations, responses, watch
+from weaveipam.client import api, operations, responses, watch
+from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
-from weaveipam.client.documents import Document
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.client.operations import Call
-from weaveipam.client.results import Allocation, SilentMember, allocation_of, silent_member_of
+from weaveipam.client.results import (
+    AddressRange,
+    Allocation,
+    IPAddress,
+    IPNetwork,
+    SilentMember,
+    allocation_of,
+    silent_member_of,
+)
+
+
+class ListFilters(TypedDict, total=False):
+    """The arguments of `operations.allocations` that apply to any address range."""
+
+    pool: str | None
+    network: str | None
+    label: str | None
+    node: str | None
+    wait: float | None
+
+
+class ListArguments(ListFilters, total=False):
+    """The filters of a listing, and the address range that it is limited to."""
+
+    within: str | IPAddress | IPNetwork | AddressRange | None
 
 
 class Listed(NamedTuple):
@@ -44,7 +67,7 @@ class InternalClient(AsyncClient):
 
     async def status(self) -> responses.Status:
         """Returns the daemon's status, including all pools."""
-        return cast("responses.Status", await self._call("GET", "status"))
+        return await self._run(api.STATUS)
 
     async def require_ready(self) -> None:
         """Raises a DaemonError unless the daemon is ready to allocate addresses."""
@@ -52,12 +75,11 @@ class InternalClient(AsyncClient):
 
     async def last_event(self, after: int | None = None, wait_s: float = 0.0) -> int:
         """Returns the ID of the daemon's latest event, waiting up to `wait_s` for one newer than `after`."""
-        events: responses.Events = await self._call("GET", "events", after=after, wait_s=wait_s)
-        return events["last"]
+        return (await self._run(api.events(after, wait_s)))["last"]
 
     async def announcements(self) -> responses.Announcements:
         """Returns which node announces each Service address."""
-        return cast("responses.Announcements", await self._call("GET", "announcements"))
+        return await self._run(api.ANNOUNCEMENTS)
 
     async def changes(
         self, after: str | None = None, wait_s: float | None = None
@@ -67,17 +89,17 @@ class InternalClient(AsyncClient):
 
     async def ring(self, network: str | None = None) -> list[responses.Run]:
         """Returns the owner of each address range in one network, or by default in all networks."""
-        return cast("list[responses.Run]", await self._call("GET", "ring", network=network))
+        return await self._run(api.ring(network))
 
     # Members
 
     async def members(self) -> list[responses.Member]:
         """Returns all members that the daemon knows of, including removed ones."""
-        return cast("list[responses.Member]", await self._call("GET", "members"))
+        return await self._run(api.MEMBERS)
 
     async def decisions(self) -> responses.RollCall:
         """Returns the progress of the cluster's decisions, such as removals and pool changes."""
-        return cast("responses.RollCall", await self._call("GET", "decisions"))
+        return await self._run(api.DECISIONS)
 
     async def remove_members(self, names: Sequence[str], survivors: Sequence[str] = ()) -> responses.RollCall:
         """
@@ -85,8 +107,7 @@ class InternalClient(AsyncClient):
 
         If the removal leaves no quorum of electors, `survivors` must list the names of all remaining daemons.
         """
-        body = {"also": names[1:], **({"survivors": survivors} if survivors else {})}
-        return cast("responses.RollCall", await self._call("POST", "peers", names[0], "remove", body=body))
+        return await self._run(api.remove_members(names, {"survivors": [*survivors]} if survivors else {}))
 
     async def replace_electors(self, names: Sequence[str]) -> None:
         """Replaces these electors with other members."""
@@ -102,18 +123,18 @@ class InternalClient(AsyncClient):
 
     release = method_of(operations.release_at)  # internal callers know which daemon holds each key
 
-    async def listing(self, **arguments: Any) -> Listed:
+    async def listing(self, **arguments: Unpack[ListArguments]) -> Listed:
         """Returns the result of `allocations` as one list. Members that do not respond cause no error."""
-        response: responses.ClusterAllocations = await self.document(
-            operations.allocations(**arguments).request()
-        )
+        response = await self._run(operations.allocations(**arguments).request())
         allocations, unanswered = (
             map(allocation_of, response["allocations"]),
             map(silent_member_of, response["unanswered"]),
         )
         return Listed([*allocations], [*unanswered])
 
-    async def release_by(self, key: str = "", wait_s: float | None = None, **query: str | None) -> Document:
+    async def release_by(
+        self, key: str = "", wait_s: float | None = None, **query: str | None
+    ) -> responses.Released:
         """
         Releases an allocation like `release`, but returns the raw response.
 
@@ -121,22 +142,23 @@ class InternalClient(AsyncClient):
         """
         path = ("cluster", "allocations") if query.get("node") else ("allocations",)
         return cast(
-            "Document", await self._call("DELETE", *path, *filter(None, [key]), wait_s=wait_s, **query)
+            "responses.Released",
+            await self._call("DELETE", *path, *filter(None, [key]), wait_s=wait_s, **query),
         )
 
     # Pools
 
     async def networks(self) -> list[responses.Network]:
         """Returns all networks, with the names of their pools."""
-        return cast("list[responses.Network]", await self._call("GET", "networks"))
+        return await self._run(api.NETWORKS)
 
     async def pool_documents(self) -> list[responses.Pool]:
         """Returns the raw response of `pools`, which includes the node blocks and this daemon's counts."""
-        return cast("list[responses.Pool]", await self.document(operations.pools()))
+        return await self._run(api.POOLS)
 
     async def usage_document(self, wait_s: float | None = None) -> responses.ClusterPools:
         """Returns the raw response of `usage`, which includes per-member counts and `unanswered`."""
-        return cast("responses.ClusterPools", await self.document(operations.usage(wait=wait_s)))
+        return await self._run(api.usage(wait_s))
 
     async def pool_changes(self, after: str | None = None) -> responses.PoolChanges:
         """

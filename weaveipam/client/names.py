@@ -11,13 +11,13 @@ a response only from that owner, not from every member.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Unpack
 
 from ring.address import Family, format_address, format_range
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES
 
 if TYPE_CHECKING:  # not imported at run time, so that CLI commands start faster
-    from weaveipam.client.internal_client import InternalClient, Listed
+    from weaveipam.client.internal_client import InternalClient, Listed, ListFilters
 
 NAMED_RANGE = format_range(Family.V6, NAMES)
 """The range of all name addresses. As the HTTP API's `range` filter, it selects the named allocations."""
@@ -34,12 +34,12 @@ def name_address_of(name: str) -> tuple[Family, int]:
     return Family.V6, name_address(name).start
 
 
-async def list_named(daemon: InternalClient, **filters: Any) -> Listed:
+async def list_named(daemon: InternalClient, **filters: Unpack[ListFilters]) -> Listed:
     """Lists the named allocations in one network. `filters` are passed to `InternalClient.listing`."""
     return await daemon.listing(within=NAMED_RANGE, **filters)
 
 
-async def ask_owner(daemon: InternalClient, name: str, **filters: Any) -> Listed:
+async def ask_owner(daemon: InternalClient, name: str, **filters: Unpack[ListFilters]) -> Listed:
     """
     Lists the allocations at one name's address, so that only the name's owner has to respond.
 

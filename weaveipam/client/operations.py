@@ -15,8 +15,9 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime, time
 from ipaddress import ip_address, ip_network
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from weaveipam.client.api import STATUS, Call, query_flag
 from weaveipam.client.documents import Document
 from weaveipam.client.errors import IncompleteError, InvalidRequestError, NoSuchPoolError
 from weaveipam.client.results import (
@@ -45,26 +46,6 @@ if TYPE_CHECKING:  # not imported at run time, so that the client loads faster
     from weaveipam.client import responses
 
 T = TypeVar("T")
-WAIT_S_MAX = 86_400.0
-"""The longest `wait` that the daemon accepts, in seconds. It rejects a longer one immediately."""
-
-
-class Call(NamedTuple, Generic[T]):
-    """An HTTP request, together with the function that parses its response."""
-
-    method: str
-    target: str
-    read: Callable[[Any], T]
-    body: object = None
-    wait_s: float | None = None
-    """The `wait` parameter of the request in seconds, or None if the daemon uses its default."""
-    not_found: T | None = None
-    """The result to return if the daemon responds with `not-found`. If it is None, the error is raised."""
-
-    @property
-    def waits_s(self) -> float:
-        """Seconds to add to the client's timeout, because the daemon may spend them waiting."""
-        return self.wait_s if self.wait_s and 0 < self.wait_s <= WAIT_S_MAX else 0.0
 
 
 def call(
@@ -85,7 +66,7 @@ def _own_name(status: responses.Status) -> str:
     return status["name"]
 
 
-OWN_NAME: Call[str] = Call("GET", target_of("status"), _own_name)
+OWN_NAME: Call[str] = Call(STATUS.method, STATUS.target, _own_name)
 """The request for the name of the daemon that the client is connected to."""
 
 
@@ -324,7 +305,7 @@ def history(
     """
     end = until or at
     first, last = at and _format_time(at, time.min), end and _format_time(end, time.max)
-    query = {"at": first, "until": last, "local": "true" if local else None}
+    query = {"at": first, "until": last, "local": query_flag(local)}
     return call(history_of, "GET", "cluster", "history", str(subject), wait=wait, **query)
 
 
@@ -350,10 +331,10 @@ class Listing:
         self._query, self._wait, self._partial = query, wait, partial
         self._unanswered: dict[SilentMember, None] = {}
 
-    def request(self, own_name: str = "") -> Call[Document]:
+    def request(self, own_name: str = "") -> Call[responses.ClusterAllocations]:
         """Returns the list request, limited to the daemon `own_name` if given. Its result is not parsed."""
         query = {**self._query, "node": own_name} if own_name else self._query
-        return call(dict, "GET", "cluster", "allocations", wait=self._wait, **query)
+        return call(lambda response: response, "GET", "cluster", "allocations", wait=self._wait, **query)
 
     def read(self, name: str, entry: Any) -> Iterator[Allocation]:
         """Processes an entry of the response's list `name`, and yields it if it is an allocation."""
@@ -482,7 +463,7 @@ def update_pool(
         NoSuchPoolError: the pool does not exist.
         InUseError: the change would remove addresses that are in use.
     """
-    return call(_changed_pool, "PATCH", "pools", name, body=settings, drain=_query_flag(drain), wait=wait)
+    return call(_changed_pool, "PATCH", "pools", name, body=settings, drain=query_flag(drain), wait=wait)
 
 
 def replace_pool(
@@ -494,7 +475,7 @@ def replace_pool(
     `settings` has the same form as `Pool.settings`. The other arguments and the errors are the same as for
     `update_pool`.
     """
-    return call(_changed_pool, "PUT", "pools", name, body=settings, drain=_query_flag(drain), wait=wait)
+    return call(_changed_pool, "PUT", "pools", name, body=settings, drain=query_flag(drain), wait=wait)
 
 
 def delete_pool(name: str, *, drain: bool = False, wait: float | None = None) -> Call[None]:
@@ -504,7 +485,7 @@ def delete_pool(name: str, *, drain: bool = False, wait: float | None = None) ->
     Raises:
         InUseError: some of the pool's addresses are in use.
     """
-    return call(_ignore_response, "DELETE", "pools", name, drain=_query_flag(drain), wait=wait)
+    return call(_ignore_response, "DELETE", "pools", name, drain=query_flag(drain), wait=wait)
 
 
 def create_network(name: str, *, wait: float | None = None) -> Call[None]:
@@ -522,9 +503,5 @@ def _changed_pool(response: responses.PoolChanged) -> Pool:
     return pool_of(response["pool"])
 
 
-def _ignore_response(_response: Document) -> None:
+def _ignore_response(_response: responses.PoolChanged | responses.NetworkChanged) -> None:
     return None
-
-
-def _query_flag(is_on: bool) -> str | None:
-    return "true" if is_on else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
+from weaveipam.client import api
 from weaveipam.client.documents import Document
 from weaveipam.client.operations import release_at
 from weaveipam.client.sync_client import Client, method_of
@@ -28,15 +29,15 @@ class RoutesClient(Client):
 
     def status(self) -> responses.Status:
         """Returns the daemon's status."""
-        return cast("responses.Status", self._transport.ask("GET", target_of("status")))
+        return self._run(api.STATUS)
 
     def config(self) -> responses.Configuration:
         """Returns the daemon's effective configuration."""
-        return cast("responses.Configuration", self._transport.ask("GET", target_of("config")))
+        return self._run(api.CONFIG)
 
     def members(self) -> list[responses.Member]:
         """Returns the members of the cluster."""
-        return cast("list[responses.Member]", self._transport.ask("GET", target_of("members")))
+        return self._run(api.MEMBERS)
 
     def route_changes(self, pools: str | None, after: str | None, wait_s: float) -> responses.RoutingChanges:
         """

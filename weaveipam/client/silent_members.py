@@ -7,31 +7,32 @@ these members in `unanswered`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from weaveipam.core.protocol.wording import SECONDS
 
 if TYPE_CHECKING:  # slow to import, and CLI commands do not need it
+    from weaveipam.client import responses
     from weaveipam.client.results import SilentMember
 
 NAMED_MAX = 10
 """The maximum number of names that a message lists."""
 
 
-def name_of(member: Mapping[str, Any]) -> str:
+def name_of(member: responses.SilentMember) -> str:
     """
     Returns a member's name for display.
 
     An earlier identity is shown as `NAME#INCARNATION`, because a daemon with the same name may be running.
     """
-    return f"{member['name']}#{member['incarnation']}" if member.get("earlier") else str(member["name"])
+    return f"{member['name']}#{member['incarnation']}" if member.get("earlier") else member["name"]
 
 
-def advice_for(unanswered: Sequence[Mapping[str, Any]]) -> str:
+def advice_for(unanswered: Sequence[responses.SilentMember]) -> str:
     """Returns the daemon's advice about unresponsive members, worded as the end of a sentence."""
     # COMPAT(0.1.0, stored): support bundles of that release have no `advice`.
-    return _first_advice(str(member.get("advice") or "") for member in unanswered)
+    return _first_advice(member.get("advice", "") for member in unanswered)
 
 
 def advice_about(unanswered: Sequence[SilentMember]) -> str:
@@ -43,12 +44,12 @@ def _first_advice(advice: Iterable[str]) -> str:
     return next(filter(None, advice), "run weaveipam check on that node, which may be down or unreachable")
 
 
-def names_of(unanswered: Sequence[Mapping[str, Any]]) -> str:
+def names_of(unanswered: Sequence[responses.SilentMember]) -> str:
     """Formats a list of unresponsive members, each with its state in parentheses."""
     return short_names([f"{name_of(member)} ({state_of(member)})" for member in unanswered])
 
 
-def state_of(member: Mapping[str, Any]) -> str:
+def state_of(member: responses.SilentMember) -> str:
     """Describes an unresponsive member: its state and for how long, or why it rejected the request."""
     since_s = member["seconds_in_state"]
     if member.get("closed"):
@@ -56,9 +57,9 @@ def state_of(member: Mapping[str, Any]) -> str:
     if member.get("earlier"):
         return "an earlier identity"
     if since_s is None:
-        return str(member["why"])
+        return member["why"]
     # Zero means that the daemon has not seen the member since it started, so the duration is unknown.
-    return f"{member['state']} for {short_time(since_s)}" if since_s else str(member["state"])
+    return f"{member['state']} for {short_time(since_s)}" if since_s else member["state"]
 
 
 def short_names(names: Sequence[str]) -> str:

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from weaveipam.client import operations
+from weaveipam.client.api import Call
 from weaveipam.client.errors import (
     ConflictError,
     DaemonError,
@@ -20,12 +21,13 @@ from weaveipam.client.errors import (
     OverloadedError,
     UnreachableError,
 )
-from weaveipam.client.operations import Call
 from weaveipam.client.results import Allocation, Change, allocation_of
 from weaveipam.core.protocol.refusals import Reason
 
 if TYPE_CHECKING:  # not imported at run time, so that the client loads faster
     from weaveipam.client import responses
+
+T = TypeVar("T")
 
 POLL_S = 30.0
 """
@@ -166,7 +168,7 @@ def watch(*, pool: str | None = None, network: str | None = None) -> Watch:
     return Watch(pool, network)
 
 
-def _step(call: Call[Any], then: Callable[[Any], list[Change]]) -> Call[list[Change]]:
+def _step(call: Call[T], then: Callable[[T], list[Change]]) -> Call[list[Change]]:
     """Returns a call that sends the same request, and passes its result to `then`."""
     return Call(call.method, call.target, lambda response: then(call.read(response)), wait_s=call.wait_s)
 

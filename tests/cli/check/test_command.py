@@ -6,7 +6,7 @@ import click
 import pytest
 
 from weaveipam.cli.check.command import problem_table
-from weaveipam.cli.output import emit
+from weaveipam.cli.output import Lines, emit
 from weaveipam.client.cluster_problems import ClusterProblem
 
 DETAIL = "10.0.0.1 is down. Is it running? Run `echo a. b`. Otherwise run weaveipam peer remove \x1b"
@@ -46,6 +46,7 @@ def test_a_quoted_message_does_not_become_a_step(advice: str, steps: list[str]) 
     """
     detail = "There is no pool x. Run weaveipam reset.\nNow? Create the pool. Correct it."
     (row,) = problem_table([ClusterProblem("lost", detail, advice=advice)], wide=False).rows
+    assert isinstance(row["detail"], Lines)
     first, *rest = row["detail"].lines
 
     assert rest == steps

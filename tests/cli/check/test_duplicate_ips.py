@@ -9,7 +9,7 @@ import pytest
 from weaveipam.cli.check.duplicate_ips import duplicate_ip_problem, find_duplicate_ips
 
 
-def allocation(node: str, key: str, *ranges: str, network: str = "default") -> dict[str, Any]:
+def allocation(node: str, key: str, *ranges: str, network: str = "default") -> Any:
     """An allocation of a node."""
     addresses = [{"range": addresses} for addresses in ranges]
     return {"node": node, "key": key, "network": network, "addresses": addresses}

@@ -12,7 +12,7 @@ def probe(to: str, small_ms: float | None, full_ms: float | None, skipped: str =
     return {"to": to, "family": 4, "size": 1450, "small_ms": small_ms, "full_ms": full_ms, "skipped": skipped}
 
 
-def member(name: str, *probes: dict[str, Any], probing: str = "done") -> dict[str, Any]:
+def member(name: str, *probes: dict[str, Any], probing: str = "done") -> Any:
     """A member in the daemon's response."""
     return {"name": name, "probing": probing, "probes": probes}
 
@@ -28,7 +28,10 @@ def test_a_small_cluster_has_a_matrix() -> None:
         member("b", probe("a", 0.1, None)),
         member("old", probing="earlier-release"),
     ]
-    answer = {"members": members, "unanswered": [{"name": "off", "state": "dead", "seconds_in_state": 9}]}
+    answer: Any = {
+        "members": members,
+        "unanswered": [{"name": "off", "state": "dead", "seconds_in_state": 9}],
+    }
 
     matrix, untested = probe_tables(network_document(answer))
 
@@ -44,7 +47,7 @@ def test_a_small_cluster_has_a_matrix() -> None:
 def test_a_large_cluster_has_a_row_for_each_node() -> None:
     """A large cluster is shown with one row per node, which lists the nodes that it could not reach."""
     probes = probe("n1", 1, 2), probe("n2", 1, 3), probe("n3", None, None), probe("n4", 1, None)
-    answer = {"members": [member(f"m{number}", *probes) for number in range(8)], "unanswered": []}
+    answer: Any = {"members": [member(f"m{number}", *probes) for number in range(8)], "unanswered": []}
 
     (table,) = probe_tables(network_document(answer))
 
@@ -60,6 +63,6 @@ def test_a_node_that_could_not_send_is_a_problem() -> None:
         member("c", probing="unfinished"),
     ]
 
-    problems = list(probe_problems({"members": members}))
+    problems = list(probe_problems({"members": members, "unanswered": []}))
 
     assert [("not-probed", ["a"]), ("not-probed", ["c"])] == [(p.kind, [*p.nodes]) for p in problems]

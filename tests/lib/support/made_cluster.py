@@ -163,7 +163,7 @@ class MadeCluster:
             for place in range(self.nodes)
             if not self.is_silent(place)
         ]
-        check = {"members": members, "unanswered": self.unanswered()}
+        check: Any = {"members": members, "unanswered": self.unanswered()}
         return {**check, "problems": [problem.document() for problem in combine(check, self.names[0])]}
 
 

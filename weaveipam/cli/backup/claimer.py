@@ -17,7 +17,6 @@ reservation that stops other clients from getting them (see `holds`).
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from typing import Any
 
 from ring.address import Range, blocks
 from weaveipam.cli.backup.members import Members
@@ -25,7 +24,7 @@ from weaveipam.cli.backup.node_blocks import Blocks
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.records.claimer import RecordClaimer, block_fields
 from weaveipam.cli.records.results import Result
-from weaveipam.client.sync_transport import target_of
+from weaveipam.client import api
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 from weaveipam.core.state.node_blocks import block_size
@@ -199,10 +198,7 @@ class BackupClaimer(RecordClaimer):
         from weaveipam.cli.records.concurrent_claims import restore_claims  # noqa: PLC0415 - slow to import
 
         for allocation in self._to_release:
-            target = target_of(
-                "cluster", "allocations", allocation.key, network=allocation.network, node=allocation.node
-            )
-            if ask("DELETE", target)["unanswered"]:
+            if ask(api.release_at(allocation.node, allocation.key, allocation.network))["unanswered"]:
                 raise Failure(
                     f"no response from {allocation.node}", "repeat the command to finish the restore"
                 )
@@ -228,7 +224,7 @@ class BackupClaimer(RecordClaimer):
 
     def _split_block_prefetches(
         self, records: Sequence[AllocationRecord]
-    ) -> Iterator[tuple[str, dict[str, Any]]]:
+    ) -> Iterator[tuple[str, api.AllocationRequest]]:
         """
         Yields the prefetches for records whose allocated block is now divided among several owners.
 
@@ -245,5 +241,5 @@ class BackupClaimer(RecordClaimer):
                     continue
                 for block in blocks(piece):
                     pools = self._request(record)["pools"]
-                    request = {"key": "prefetch", "network": record.network, "pools": pools}
-                    yield node, request | block_fields(first.family, block)
+                    fields = block_fields(first.family, block)
+                    yield node, {"key": "prefetch", "network": record.network, "pools": pools, **fields}

@@ -14,8 +14,8 @@ from weaveipam import __version__
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.common import Failure, ask
 from weaveipam.cli.records.listing import LIST_WAIT_S, AllocationIndex, list_records
+from weaveipam.client import api
 from weaveipam.client.silent_members import advice_for, names_of
-from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.keys import is_node_key
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_records
 
@@ -39,8 +39,8 @@ def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
     second, unreachable = _list_durable(from_replicas=from_replicas)
     live = merge_passes(first, second)
     replicas = [record for node in unreachable for record in _list_replicas(node)]
-    pools = [pool["definition"] for pool in ask("GET", "/v1/pools")]
-    networks = [network["name"] for network in ask("GET", "/v1/networks")]
+    pools = [pool["definition"] for pool in ask(api.POOLS)]
+    networks = [network["name"] for network in ask(api.NETWORKS)]
     names = {pool["name"] for pool in pools}
     records = [
         record
@@ -86,8 +86,7 @@ def _list_durable(*, from_replicas: bool) -> tuple[list[AllocationRecord], list[
 
 def _list_replicas(node: str) -> list[AllocationRecord]:
     """Returns the allocations of an unreachable node, as recorded in the electors' replicas."""
-    target = target_of("cluster", "replicas", node=node, wait_s=LIST_WAIT_S)
-    return read_records(ask("GET", target, waits_s=REPLICAS_WAIT_S))
+    return read_records(ask(api.replicas(node, LIST_WAIT_S).allowing(REPLICAS_WAIT_S)))
 
 
 def _record_to_store(record: AllocationRecord) -> AllocationRecord | None:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import IO, Any, TypeVar, cast
+from typing import IO, TypeVar, cast
 
 import click
 from click.core import ParameterSource
@@ -26,7 +26,7 @@ from weaveipam.cli.common import (
     require_daemon,
     require_nonempty,
 )
-from weaveipam.cli.output import Table, emit
+from weaveipam.cli.output import Row, Table, emit
 from weaveipam.cli.records.listing import ready_status
 from weaveipam.cli.records.results import Outcome, Result
 from weaveipam.config.backup_format import FORMAT
@@ -238,7 +238,7 @@ def _read(file: IO[bytes], max_size_mib: int) -> Backup:
         raise Failure(f"{file.name}: {error}", "nothing was changed") from None
 
 
-def _row(kind: str, name: str, result: Result, record: AllocationRecord | None = None) -> dict[str, Any]:
+def _row(kind: str, name: str, result: Result, record: AllocationRecord | None = None) -> Row:
     """Returns the output row for a network, pool or allocation that could not be restored."""
     return {
         "kind": kind,
@@ -296,6 +296,6 @@ def _show(contents: Backup, restoration: Restoration, *, dry_run: bool) -> None:
         raise Failure(f"{len(conflicts)} of {total} entries cannot be restored", advice)
 
 
-def _pool_row(pool: Pool, action: str) -> dict[str, Any]:
+def _pool_row(pool: Pool, action: str) -> Row:
     ranges = [format_range(part.family, part.range) for part in pool.ranges]
     return {"pool": pool.name, "action": action, "network": pool.network, "ranges": ranges}

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from ring.ring import Peer
 from weaveipam.cli.common import ask
 from weaveipam.cli.records.listing import LIST_WAIT_S
+from weaveipam.client import api
 from weaveipam.client.silent_members import state_of
-from weaveipam.client.sync_transport import target_of
 from weaveipam.core.rules import RULES
 
 
@@ -35,7 +35,7 @@ class Members:
 
 def read_members(local: str) -> Members:
     """Probes all members with an empty restore request to the daemon `local`, and returns their state."""
-    probe = ask("POST", target_of("cluster", "restore", wait_s=LIST_WAIT_S), {"claims": []}, LIST_WAIT_S)
+    probe = ask(api.restore([], wait_s=LIST_WAIT_S))
     # Ignore the earlier identities of daemons, which never respond.
     unavailable = {
         member["name"]: f"did not respond ({state_of(member)})"
@@ -44,14 +44,14 @@ def read_members(local: str) -> Members:
     }
     members = [
         member
-        for member in ask("GET", "/v1/members")
+        for member in ask(api.MEMBERS)
         if not (member["removed"] or member["closed"] or member["state"] == "left")
     ]
     running = frozenset(
         (member["name"], member["incarnation"]) for member in members if member["name"] not in unavailable
     )
     electors: dict[Peer, bool] = {}
-    for elector in ask("GET", "/v1/decisions")["electors"]:
+    for elector in ask(api.DECISIONS)["electors"]:
         name, incarnation = elector["name"], elector["incarnation"]
         electors[Peer(name, int(incarnation, 16))] = (name, incarnation) in running
     has_quorum = RULES.is_majority(electors, [peer for peer, is_running in electors.items() if is_running])

@@ -15,6 +15,7 @@ from typing import TypeAlias
 
 from ring.address import Family, Range, parse_range, subtract
 from weaveipam.cli.common import ask
+from weaveipam.client import api
 from weaveipam.core.protocol.values import HeldBlock, Pool, RingId
 from weaveipam.core.state.node_blocks import block_size, ranges_of, usable_blocks
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
@@ -117,7 +118,7 @@ def read_blocks(expected: int = 0, of_pools: Sequence[str] = ()) -> Blocks:
     while True:
         blocks: Blocks = {
             (pool["name"], RingId(pool["network"], family), block.start): node
-            for pool in ask("GET", "/v1/pools")
+            for pool in ask(api.POOLS)
             for node, texts in (pool["blocks"] or {}).items()
             for family, block in map(parse_range, texts)
         }

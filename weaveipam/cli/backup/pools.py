@@ -11,16 +11,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ring.address import Family, Range, format_range, parse_range
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.backup.holds import Addresses, hold_after_restore, hold_during_restore
 from weaveipam.cli.backup.node_blocks import recorded_blocks
-from weaveipam.cli.common import Refused, ask, ask_entries, ask_with_consensus, note
+from weaveipam.cli.common import Refused, ask, ask_with_consensus, note, stream_allocations
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
-from weaveipam.client.sync_transport import path_of, target_of
+from weaveipam.client import api
 from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
 from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
@@ -35,6 +35,9 @@ from weaveipam.core.state.extent import changed_ranges
 from weaveipam.core.state.pools import Pools
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
 from weaveipam.integrations.migration.range_index import RangeIndex
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 Definition: TypeAlias = Mapping[str, Any]
 
@@ -62,7 +65,7 @@ class PoolRestorer:
         self._timeout_s = timeout_s
         self.pools = _read_pools()
         """The cluster's pools. In a dry run, they include the changes that a real run would have made."""
-        self._networks = {network["name"] for network in ask("GET", "/v1/networks")} - {DEFAULT_NETWORK}
+        self._networks = {network["name"] for network in ask(api.NETWORKS)} - {DEFAULT_NETWORK}
         """The names of the existing networks, other than the default network."""
         self._nested: RangeIndex[Pool] = RangeIndex()
         """The backup's nested pools, which are the pools that have a `kind`."""
@@ -82,7 +85,7 @@ class PoolRestorer:
             try:
                 if problem := name_problem(name):
                     raise Refused(Reason.INVALID, f"name: {problem}")  # noqa: TRY301 - as the daemon would
-                self._send(ChangeNetwork(name, exists=True), "POST", "/v1/networks", {"name": name})
+                self._send(ChangeNetwork(name, exists=True), api.create_network(name, self._timeout_s))
             except Refused as refused:
                 results[name] = _failure(refused)
             else:
@@ -153,7 +156,7 @@ class PoolRestorer:
         """Creates or replaces one pool of the backup, with a hold on its `missing` addresses."""
         name = backup_pool.name
         current = self.pools[name] if name in self.pools else None  # noqa: SIM401 - not a dict
-        method, path, body = "POST", "/v1/pools", definition
+        body = definition
         if current is not None:
             if not (differences := _differences(current, backup_pool)):
                 return Result.present()
@@ -164,7 +167,6 @@ class PoolRestorer:
                 )
                 return Result.failed(Reason.CONFLICT, detail)
             # A replacement keeps these two settings unless it specifies them.
-            method, path = "PUT", path_of("v1", "pools", name)
             body = {"network": DEFAULT_NETWORK, "disabled": False, **definition}
         try:
             pool = backup_pool if current is None else apply_replacement(current, body)
@@ -176,7 +178,7 @@ class PoolRestorer:
                 pool, missing, self._nested_ranges(pool, only_missing=True), with_gaps=self._with_gaps
             ),
         )
-        self._write(current, pool, method, path, body)
+        self._write(current, pool, body)
         self.actions[name] = "create" if current is None else "replace"
         if differences := _differences(pool, backup_pool):
             detail = f"the pool has kept its {differences}. Use weaveipam pool change {name}"
@@ -188,32 +190,36 @@ class PoolRestorer:
         if updated == pool:
             return
         if self._has_quorum:
-            self._write(pool, updated, "PATCH", path_of("v1", "pools", pool.name), {})
+            self._write(pool, updated, None)
         else:
             note(f"there is no quorum, so the addresses that pool {pool.name} holds cannot be changed")
 
-    def _write(self, current: Pool | None, pool: Pool, method: str, path: str, body: Definition) -> None:
+    def _write(self, current: Pool | None, pool: Pool, definition: Definition | None) -> None:
         """
-        Sends a pool change to the daemon, and updates `pools`.
+        Creates or replaces a pool, or changes only its hold if `definition` is None, and updates `pools`.
 
         The request also carries the pool's hold and, for a `per_node` pool, the block that each node had
         according to the backup.
         """
         hold = [format_range(*span) for span in hold_of(pool)]
         pool = with_held_blocks(pool, recorded_blocks(pool, self._records))
-        body = {**body, "hold": hold}
+        body: dict[str, object] = {**(definition or {}), "hold": hold}
         if blocks := [
             f"{block.node}={format_range(block.family, block.range)}" for block in pool.held_blocks
         ]:
-            body = {**body, "held_blocks": blocks}
-        self._send(ChangePool(pool.name, current, pool), method, path, body)
+            body["held_blocks"] = blocks
+        if current is None:
+            call = api.create_pool(body, self._timeout_s)
+        else:
+            call = api.change_pool(pool.name, body, self._timeout_s, replace=definition is not None)
+        self._send(ChangePool(pool.name, current, pool), call)
         changes = [PoolDifference(pool.name, current, pool)]
         self.pools.change(with_changes(self.pools.listed, (pool,), ()), changes, changed_ranges(changes))
 
-    def _send(self, change: Change, method: str, path: str, body: Definition) -> None:
+    def _send(self, change: Change, call: api.Call[object]) -> None:
         """Sends a change, or only validates it in a dry run. Raises `Refused` if it is rejected."""
         if not self._dry_run:
-            ask_with_consensus(method, path, self._timeout_s, body)
+            ask_with_consensus(call)
             return
         config = replace(ClusterConfig(0, (), self.pools.listed), networks=tuple(self._networks))
         request = request_for(change, config, self.pools)
@@ -227,7 +233,7 @@ class PoolRestorer:
 
 
 def _read_pools() -> Pools:
-    entries = sorted(ask("GET", "/v1/pools"), key=lambda pool: pool["name"])
+    entries = sorted(ask(api.POOLS), key=lambda pool: pool["name"])
     return Pools(
         (with_hold(parse_pool(entry["definition"]), map(parse_range, entry["hold"])) for entry in entries),
         0.0,
@@ -236,10 +242,11 @@ def _read_pools() -> Pools:
 
 def _require_unused(network: str, text: str) -> None:
     """Raises `Refused` if the members would reject removing the range `text` from its pool."""
-    for kind, entry in ask_entries(target_of("cluster", "allocations", network=network, range=text)):
-        if kind == "allocations":
-            raise Refused(Reason.IN_USE, f"the pool would lose {text}, which key {entry['key']} uses")
-        raise Refused(Reason.NOT_READY, f"a pool would lose {text}, but {entry['name']} did not respond")
+    silent: list[responses.SilentMember] = []
+    for entry in stream_allocations(api.cluster_allocations(network=network, within=text), silent):
+        raise Refused(Reason.IN_USE, f"the pool would lose {text}, which key {entry['key']} uses")
+    if silent:
+        raise Refused(Reason.NOT_READY, f"a pool would lose {text}, but {silent[0]['name']} did not respond")
 
 
 def _failure(refused: Refused) -> Result:

@@ -2,31 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 from weaveipam.cli.common import ask
+from weaveipam.client import api
 from weaveipam.client.cluster_problems import ClusterProblem, combine
 from weaveipam.core.protocol.findings import NO_ANSWER, SILENT_KINDS
 
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
-def problems_in(check: Mapping[str, Any]) -> list[ClusterProblem]:
+
+def problems_in(check: responses.ClusterCheck) -> list[ClusterProblem]:
     """Returns the problems of the whole cluster. Raises the same errors as `ask`."""
     if "problems" in check:
         return [*map(ClusterProblem.of, check["problems"])]
     # COMPAT(0.5.0, stored): that release's daemons and support bundles do not combine the members' reports.
-    tables = [pool["definition"] for pool in ask("GET", "/v1/pools")]
+    tables = [pool["definition"] for pool in ask(api.POOLS)]
     for_services = {
         table["name"]
         for table in tables
         if table.get("services") or table.get("labels", {}).get("weaveipam.io/managed-by") == "services"
     }
-    name, pools = ask("GET", "/v1/status")["name"], ask("GET", "/v1/cluster/pools")["pools"]
+    name, pools = ask(api.STATUS)["name"], ask(api.usage())["pools"]
     return combine(check, name, pools, for_services)
 
 
-def with_silent_reports(problems: Sequence[ClusterProblem], check: Mapping[str, Any]) -> list[ClusterProblem]:
+def with_silent_reports(
+    problems: Sequence[ClusterProblem], check: responses.ClusterCheck
+) -> list[ClusterProblem]:
     """
     Returns `problems` plus one entry for each of the `SILENT_KINDS` that members have reported.
 

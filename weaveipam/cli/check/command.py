@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -17,20 +17,23 @@ from weaveipam.cli.common import (
     EXIT_PROBLEMS,
     Failure,
     ask,
-    ask_entries,
     common,
     output_format,
     reads_bundle,
+    stream_allocations,
 )
 from weaveipam.cli.output import Lines, Table, emit
 from weaveipam.cli.watch_and_wait import repeat_until, wait_options, watchable
+from weaveipam.client import api
 from weaveipam.client.cluster_problems import (
     ClusterProblem,
     not_restarting,
     problem_document,
     silent_problems,
 )
-from weaveipam.client.sync_transport import query_of
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 PROBLEM_COLUMNS = "kind node? detail"
 PROBE_WAIT_S = 20.0
@@ -80,27 +83,27 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     the cluster's pools. They do not affect the exit status.
     """
     problems: list[ClusterProblem] = []
-    response: Mapping[str, Any] = {}
+    response: responses.ClusterCheck = {"members": [], "unanswered": []}
 
     def attempt() -> str:
         """Collects the problems, and returns a reason to keep waiting if there are any."""
         nonlocal problems, response
         if network:
-            response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_WAIT_S)
+            response = ask(api.PROBE.allowing(PROBE_WAIT_S))
             found = (_check_all if everywhere else problems_in)(response)
             problems = [*found, *probe_problems(response, need_all=wait)]
         elif everywhere:
-            response = ask("GET", "/v1/cluster/check")
+            response = ask(api.cluster_check())
             problems = _check_all(response)
         else:
-            problems = [*map(ClusterProblem.of, ask("GET", "/v1/check"))]
+            problems = [*map(ClusterProblem.of, ask(api.CHECK))]
         return "there are problems" if problems else ""
 
     repeat_until(attempt, timeout if wait else 0)
     tables = [problem_table(problems, wide=output_format() == "wide")] if problems else []
     facts = {} if problems else {"problems": "none"}
     documents = [*map(problem_document, problems)]
-    if response:
+    if network or everywhere:
         documents = [problem.document() for problem in with_silent_reports(problems, response)]
     if network:
         probed = network_document(response)
@@ -108,7 +111,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         emit({**probed, "problems": documents}, *probe_tables(probed), *tables, facts=facts)
     else:
         emit(documents, *tables, facts=facts)
-    unanswered = {member["name"] for member in response.get("unanswered", ()) if not member.get("earlier")}
+    unanswered = {member["name"] for member in response["unanswered"] if not member.get("earlier")}
     if skipped := ", ".join(name for name in response.get("restarting", ()) if name in unanswered):
         print(f"notice: not checked, because of a rollout or scale-down: {skipped}", file=sys.stderr)
     for notice in notices():
@@ -139,7 +142,7 @@ def _describe_nodes(nodes: Sequence[str]) -> str | None:
     return nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes"
 
 
-def _check_all(cluster_check: Mapping[str, Any]) -> list[ClusterProblem]:
+def _check_all(cluster_check: responses.ClusterCheck) -> list[ClusterProblem]:
     """
     Returns the problems for `check --all`, given a response from `/v1/cluster/check`.
 
@@ -147,17 +150,10 @@ def _check_all(cluster_check: Mapping[str, Any]) -> list[ClusterProblem]:
     addresses in Kubernetes.
     """
     problems = problems_in(cluster_check)
-    silent: list[dict[str, Any]] = []
-
-    def allocations() -> Iterator[dict[str, Any]]:
-        for name, entry in ask_entries("/v1/cluster/allocations"):
-            if name == "allocations":
-                yield entry
-            else:
-                silent.append(entry)
-
+    silent: list[responses.SilentMember] = []
+    allocations = stream_allocations(api.cluster_allocations(), silent)
     try:
-        pairs = islice(filter(_still_exist, find_duplicate_ips(allocations())), DUPLICATES_MAX)
+        pairs = islice(filter(_still_exist, find_duplicate_ips(allocations)), DUPLICATES_MAX)
         duplicates = [duplicate_ip_problem(pair) for pair in pairs]
     except OSError as error:
         raise Failure(
@@ -168,7 +164,7 @@ def _check_all(cluster_check: Mapping[str, Any]) -> list[ClusterProblem]:
     problems += _audit(problems)
     silent_members = not_restarting(silent, cluster_check.get("restarting", ()))
     if silent_problems(silent_members, problems):  # a member may have begun to restart since the check
-        silent_members = not_restarting(silent_members, ask("GET", "/v1/cluster/check").get("restarting", ()))
+        silent_members = not_restarting(silent_members, ask(api.cluster_check()).get("restarting", ()))
     return [*problems, *silent_problems(silent_members, problems)]
 
 
@@ -180,7 +176,7 @@ def _audit(earlier: Sequence[ClusterProblem]) -> list[ClusterProblem]:
     """
     if reads_bundle() or any(problem.kind == "kubernetes-unchecked" for problem in earlier):
         return []
-    findings = map(ClusterProblem.of, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_WAIT_S))
+    findings = map(ClusterProblem.of, ask(api.AUDIT.allowing(AUDIT_WAIT_S)))
     reporting = {node for problem in earlier if problem.kind == "pod-unallocated" for node in problem.nodes}
     return [item for item in findings if item.kind != "unallocated-ip" or reporting.isdisjoint(item.nodes)]
 
@@ -193,8 +189,7 @@ def _still_exist(uses: Iterable[RangeUse]) -> bool:
     duplicate IP. This second query rules that out.
     """
     for use in uses:
-        query = query_of(node=use.node, network=use.network, range=use.range)
-        response = ask("GET", f"/v1/cluster/allocations{query}")
+        response = ask(api.cluster_allocations(node=use.node, network=use.network, within=use.range))
         current = {
             (row["key"], address["range"]) for row in response["allocations"] for address in row["addresses"]
         }

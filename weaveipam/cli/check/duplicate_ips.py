@@ -6,15 +6,18 @@ import heapq
 import json
 import socket
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ring.address import parse_range
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.core.protocol.keys import is_shared
 from weaveipam.core.protocol.wording import DUPLICATE_ADVICE
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 SORT_CHUNK_SIZE = 100_000
 """How many addresses are sorted in memory at a time (about 50 MB). Each full chunk is spilled to a file."""
@@ -34,7 +37,7 @@ class RangeUse(NamedTuple):
 
 
 def find_duplicate_ips(
-    allocations: Iterable[Mapping[str, Any]], chunk_size: int = SORT_CHUNK_SIZE
+    allocations: Iterable[responses.Allocation], chunk_size: int = SORT_CHUNK_SIZE
 ) -> Iterator[tuple[RangeUse, RangeUse]]:
     """
     Yields the pairs of allocations that have the same address, except those of a migrating virtual machine.
@@ -74,7 +77,7 @@ def duplicate_ip_problem(uses: Sequence[RangeUse]) -> ClusterProblem:
     return ClusterProblem("in-use-twice", detail, uses[-1].range, nodes=tuple(use.node for use in uses))
 
 
-def _uses(allocation: Mapping[str, Any]) -> Iterator[RangeUse]:
+def _uses(allocation: responses.Allocation) -> Iterator[RangeUse]:
     for address in allocation["addresses"]:
         text = address["range"]
         location = allocation["network"], *_parse_bounds(text), text

@@ -7,12 +7,28 @@ means that the packet was lost.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, TypedDict
 
 from weaveipam.cli.output import Table
 from weaveipam.client.cluster_problems import ClusterProblem
 from weaveipam.client.silent_members import short_names, state_of
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
+
+    _Sender = TypedDict("_Sender", {"from": str})
+
+    class SentProbe(responses.Probe, _Sender):
+        """A probe, and the node that has sent it."""
+
+
+class NetworkDocument(TypedDict):
+    """The JSON output: all probes, and the nodes that could not be tested, each with the reason."""
+
+    probes: list[SentProbe]
+    untested: list[dict[str, str]]
+
 
 MATRIX_NODES_MAX = 7
 """
@@ -32,10 +48,12 @@ _NO_ROUTES = (
 )
 
 
-def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the JSON output: all probes, and the nodes that could not be tested, each with the reason."""
+def network_document(response: responses.ClusterCheck) -> NetworkDocument:
+    """Converts the daemon's response to the JSON output."""
     members = response["members"]
-    probes = [{"from": member["name"], **probe} for member in members for probe in member["probes"]]
+    probes: list[SentProbe] = [
+        {"from": member["name"], **probe} for member in members for probe in member["probes"]
+    ]
     untested = {member["name"]: _STATES.get(member["probing"]) for member in members}
     for member in response["unanswered"]:
         untested.setdefault(member["name"], f"no response ({state_of(member)})")
@@ -45,7 +63,7 @@ def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def probe_problems(response: Mapping[str, Any], *, need_all: bool = False) -> Iterator[ClusterProblem]:
+def probe_problems(response: responses.ClusterCheck, *, need_all: bool = False) -> Iterator[ClusterProblem]:
     """
     Yields a `not-probed` problem for the nodes that should have sent probes but could not.
 
@@ -71,11 +89,14 @@ def probe_problems(response: Mapping[str, Any], *, need_all: bool = False) -> It
     return (ClusterProblem("not-probed", why, nodes=tuple(senders)) for why, senders in nodes.items())
 
 
-def probe_tables(document: Mapping[str, Any]) -> list[Table]:
+def probe_tables(document: NetworkDocument) -> list[Table]:
     """Returns a table of round-trip times for each IP family, followed by a table of the untested nodes."""
     probes, untested = document["probes"], document["untested"]
     names = sorted(
-        {*(probe[end] for probe in probes for end in ("from", "to")), *(row["node"] for row in untested)}
+        {
+            *(end for probe in probes for end in (probe["from"], probe["to"])),
+            *(row["node"] for row in untested),
+        }
     )
     tables = []
     for family in sorted({probe["family"] for probe in probes}):
@@ -87,7 +108,7 @@ def probe_tables(document: Mapping[str, Any]) -> list[Table]:
     return tables
 
 
-def _matrix_table(first_column: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
+def _matrix_table(first_column: str, probes: Sequence[SentProbe], names: Sequence[str]) -> Table:
     """Returns a table with a row for each sender and a column for each target."""
     rows: dict[str, dict[str, str]] = {}
     for probe in probes:
@@ -97,9 +118,9 @@ def _matrix_table(first_column: str, probes: Sequence[Mapping[str, Any]], names:
     return Table(" ".join([first_column, *(f"to_{name}" for name in names)]), list(rows.values()))
 
 
-def _summary_table(first_column: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
+def _summary_table(first_column: str, probes: Sequence[SentProbe], _names: Sequence[str]) -> Table:
     """Returns a table with a row for each sender, which shows its slowest probe and its losses."""
-    probes_by_sender: dict[str, list[Mapping[str, Any]]] = {}
+    probes_by_sender: dict[str, list[SentProbe]] = {}
     for probe in probes:
         if not probe["skipped"]:
             probes_by_sender.setdefault(probe["from"], []).append(probe)
@@ -111,7 +132,9 @@ def _summary_table(first_column: str, probes: Sequence[Mapping[str, Any]], _name
             {
                 first_column: name,
                 "reached": f"{len(passed)} of {len(sent)}",
-                "slowest": _format_times(max(passed, key=lambda probe: probe["full_ms"])) if passed else None,
+                "slowest": _format_times(max(passed, key=lambda probe: probe["full_ms"] or 0.0))
+                if passed
+                else None,
                 "lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is None]),
                 "large_lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is not None]),
             }
@@ -119,7 +142,7 @@ def _summary_table(first_column: str, probes: Sequence[Mapping[str, Any]], _name
     return Table(f"{first_column} reached slowest lost? large_lost?", rows)
 
 
-def _format_times(probe: Mapping[str, Any]) -> str:
+def _format_times(probe: SentProbe) -> str:
     """Formats the round-trip times of a probe's small and large packet."""
     if probe["skipped"]:
         return "untested"

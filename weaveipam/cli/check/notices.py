@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from weaveipam.cli.common import Failure, ask
+from weaveipam.client import api
 from weaveipam.core.protocol.wording import listed
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 UNENCRYPTED_NOTICE = (
     "this daemon accepts unencrypted gossip, so any host that can reach it can change the ownership of "
@@ -21,10 +25,10 @@ _KUBERNETES_ADVICE = (
 
 def notices() -> Iterator[str]:
     """Yields the text of each notice that applies to the daemon."""
-    if not ask("GET", "/v1/status")["sealed"]:
+    if not ask(api.STATUS)["sealed"]:
         yield UNENCRYPTED_NOTICE
     if differing := _differing_pools():
-        on_kubernetes = ask("GET", "/v1/config")["options"]["kubernetes"]["value"]
+        on_kubernetes = ask(api.CONFIG)["options"]["kubernetes"]["value"]
         yield (
             "the configuration file differs from the cluster's pools, which remain in effect: "
             f"{listed(differing)}. {_KUBERNETES_ADVICE if on_kubernetes else _HOST_ADVICE}"
@@ -38,15 +42,15 @@ def _differing_pools() -> list[str]:
     The list is empty if a dry run of a reload is not possible, for example with a support bundle.
     """
     try:
-        preview = ask("POST", "/v1/reload?dry_run=true")
+        preview = ask(api.reload(dry_run=True))
     except Failure:
         return []
     outcomes = ("created", "changed", "refused")
     return [_difference(pool) for pool in preview["pools"] if pool["outcome"] in outcomes]
 
 
-def _difference(pool: Mapping[str, Any]) -> str:
+def _difference(pool: responses.PoolOutcome) -> str:
     if pool["outcome"] == "created":
         return f"{pool['name']} (only in the file)"
     keys = ", ".join(change["key"] for change in pool["changes"])
-    return f"{pool['name']} ({keys})" if keys else str(pool["name"])
+    return f"{pool['name']} ({keys})" if keys else pool["name"]

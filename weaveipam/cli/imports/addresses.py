@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from cni.keys import attachment_key
 from ring.address import Family, Range, format_address
@@ -20,6 +20,7 @@ from weaveipam.cli.output import Table, emit, with_progress
 from weaveipam.cli.records import results
 from weaveipam.cli.records.claimer import local_claimer
 from weaveipam.cli.records.results import Result
+from weaveipam.client import api
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange, read_records
@@ -47,6 +48,27 @@ _OUTCOMES: Mapping[results.Outcome, Outcome] = {
 }
 
 
+class AddressRow(TypedDict):
+    """The output for one address."""
+
+    address: str | None
+    key: str | None
+    outcome: str
+    reason: str | None
+    detail: str | None
+    where: str
+
+
+class PoolRow(TypedDict):
+    """The output for one pool."""
+
+    name: str
+    ranges: list[str]
+    outcome: str
+    detail: str | None
+    network: NotRequired[str]
+
+
 @dataclass(frozen=True, slots=True)
 class ImportOptions:
     """The options of an import."""
@@ -66,7 +88,7 @@ class ImportOptions:
 
 def claim_all(
     findings: Findings, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()
-) -> list[dict[str, Any]]:
+) -> list[AddressRow]:
     """
     Claims the addresses that were found, and returns an output row for each one.
 
@@ -93,7 +115,7 @@ def claim_all(
     if not claims:
         return rows
     claimer = local_claimer(dry_run=options.dry_run, only_pool=options.pool)
-    existing = [replace(record, node=claimer.node) for record in read_records(ask("GET", "/v1/allocations"))]
+    existing = [replace(record, node=claimer.node) for record in read_records(ask(api.allocations()))]
     records = [_as_record(claim, options) for claim in with_progress(claims, "keys prepared")]
     claimed = claimer.claim_addresses(records, existing, Ranges(planned))
     for claim, record in zip(with_progress(claims, "results collected"), records, strict=True):
@@ -108,7 +130,7 @@ def _as_record(claim: ImportClaim, options: ImportOptions) -> AllocationRecord:
     return AllocationRecord(claim.key, network, addresses, durable=options.durable, labels=claim.labels)
 
 
-def result_row(address: str | None, key: str | None, result: Result, where: str) -> dict[str, Any]:
+def result_row(address: str | None, key: str | None, result: Result, where: str) -> AddressRow:
     """Builds the output row for one address. `where` is the position of the address in the input."""
     return {
         "address": address,
@@ -122,10 +144,10 @@ def result_row(address: str | None, key: str | None, result: Result, where: str)
 
 def show(
     facts: Mapping[str, str],
-    rows: list[dict[str, Any]],
+    rows: list[AddressRow],
     *,
     dry_run: bool,
-    pools: list[dict[str, Any]] | None = None,
+    pools: list[PoolRow] | None = None,
     **more: object,
 ) -> None:
     """

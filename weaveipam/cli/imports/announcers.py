@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from weaveipam.cli.common import Failure, Refused, ask, note
 from weaveipam.cli.output import Table
+from weaveipam.client import api
 from weaveipam.client.documents import Document
 from weaveipam.client.responses import AnnouncementPreview
 from weaveipam.core.protocol.refusals import Reason
@@ -86,7 +87,7 @@ def preview_take_over(request: Document) -> list[AnnouncementPreview] | None:
     Services whose addresses are predicted first. A Service that would get none has a row without an address.
     The plugin can be of another release, so the request and the rows must stay compatible.
     """
-    pools = [pool["definition"] for pool in ask("GET", "/v1/pools")]
+    pools = [pool["definition"] for pool in ask(api.POOLS)]
     pools = [pool for pool in pools if pool.get("services")]
     addresses = dict(request["addresses"])
     unassigned: list[AnnouncementPreview] = []
@@ -112,17 +113,17 @@ def _predict_renumbering(request: Document, pools: Iterable[Document]) -> Iterab
     from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
     from weaveipam.controller.services.prediction import predict_plans  # noqa: PLC0415 - slow to import
 
-    on_interfaces = (text for member in ask("GET", "/v1/members") for text in member["interface_addresses"])
+    on_interfaces = (text for member in ask(api.MEMBERS) for text in member["interface_addresses"])
     return predict_plans(
         request["renumbered"],
         request["services"],
         map(parse_pool, pools),
         request["namespaces"],
         [*request["node_addresses"], *on_interfaces],
-        ask("GET", "/v1/announcements")["in_use"],
+        ask(api.ANNOUNCEMENTS)["in_use"],
     )
 
 
 def _ask_preview(pools: Iterable[Document], **fields: object) -> list[AnnouncementPreview]:
     tables = [{key: value for key, value in table.items() if key in _ELECTION_KEYS} for table in pools]
-    return list(ask("POST", "/v1/announcements/preview", {"pools": tables, **fields}))
+    return ask(api.preview_announcements({"pools": tables, **fields}))

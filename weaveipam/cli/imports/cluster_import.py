@@ -14,14 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ring.address import format_address, parse_address
-from weaveipam.cli.common import Failure, ask, ask_entries, ask_with_consensus, note
-from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
+from weaveipam.cli.common import Failure, ask, ask_with_consensus, note, stream_allocations
+from weaveipam.cli.imports.addresses import AddressRow, ImportOptions, Outcome, PoolRow, claim_all, show
 from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, PoolAdopter
 from weaveipam.cli.output import emit
-from weaveipam.client.sync_transport import path_of, query_of
+from weaveipam.client import api
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Reason
@@ -30,6 +30,9 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.cluster import SourceCluster
 from weaveipam.integrations.migration.entries import Address, Attachment, Fault, Findings, SourceEntry
 from weaveipam.integrations.migration.range_index import Ranges
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 IMPORT_LOOP = """\
   for node in $(kubectl get nodes -l kubernetes.io/os=linux -o name | cut -d/ -f2); do
@@ -47,8 +50,8 @@ _UNRECORDED_MESSAGE = (
 class _Results:
     """The results of the import, accumulated over all networks."""
 
-    addresses: list[dict[str, Any]]
-    pools: list[dict[str, Any]] = field(default_factory=list)
+    addresses: list[AddressRow]
+    pools: list[PoolRow] = field(default_factory=list)
     claimed: list[SourceEntry] = field(default_factory=list)
     released: int = 0
     """The number of this node's entries that were skipped because their containers no longer exist."""
@@ -73,7 +76,7 @@ def import_cluster(cluster: SourceCluster, options: ImportOptions, node: str | N
     Raises:
         Failure: a pool or an address could not be imported, or the daemon is not ready.
     """
-    name = node or ask("GET", "/v1/status")["name"]
+    name = node or ask(api.STATUS)["name"]
     parts = _split_by_network(cluster, options)
     results = _Results(claim_all(Findings((), cluster.faults), options), is_protected=not cluster.faults)
     for network, part in parts.items():
@@ -125,8 +128,7 @@ def _release_unused(entries: Sequence[SourceEntry], network: str) -> list[Addres
         key, node = allocation["key"], allocation["node"]
         addresses = [parse_address(assigned["address"]) for assigned in allocation["addresses"]]
         if addresses and all(address in unused and _is_key_of(unused[address], key) for address in addresses):
-            target = path_of("v1", "cluster", "allocations", key) + query_of(network=network, node=node)
-            if ask("DELETE", target)["unanswered"]:
+            if ask(api.release_at(node, key, network))["unanswered"]:
                 raise Failure(f"{node} did not respond. Import again when it is reachable")
             released += addresses
     return released
@@ -157,7 +159,7 @@ def _create_networks(cluster: SourceCluster, options: ImportOptions) -> dict[str
     """
     names = {pool.network for pool in cluster.pools if pool.network}
     networks = {"": options.network or DEFAULT_NETWORK} | {name: name for name in names}
-    missing = names - {network["name"] for network in ask("GET", "/v1/networks")}
+    missing = names - {network["name"] for network in ask(api.NETWORKS)}
     if not missing:
         return networks
     keys = (allocation["key"] for allocation in _list_allocations(DEFAULT_NETWORK))
@@ -169,7 +171,7 @@ def _create_networks(cluster: SourceCluster, options: ImportOptions) -> dict[str
         if name in in_default or name_problem(name):
             networks[name] = DEFAULT_NETWORK
         elif not options.dry_run:
-            ask_with_consensus("POST", "/v1/networks", CONSENSUS_TIMEOUT_S, {"name": name})
+            ask_with_consensus(api.create_network(name, CONSENSUS_TIMEOUT_S))
     return networks
 
 
@@ -188,16 +190,17 @@ def _import_network(cluster: SourceCluster, options: ImportOptions, node: str, r
     faults = tuple(Fault(entry.where, _UNRECORDED_MESSAGE, entry.address) for entry in unrecorded)
     rows = claim_all(Findings(entries, faults), options, adopter.planned)
 
-    members = {peer["name"] for peer in ask("GET", "/v1/members")}
+    members = {peer["name"] for peer in ask(api.MEMBERS)}
     allocated = adopter.release(lambda: _allocated_addresses(network), members - {node})
     never_allocated = adopter.addresses("excluded", "gateways")
-    failed = [row for row in (*rows, *pools) if row["outcome"] == Outcome.FAILED]
+    failed = [row for row in rows if row["outcome"] == Outcome.FAILED]
     others = [entry.address for entry in cluster.entries if entry.node != node]
     imported = adopter.imported()
     results.others_are_imported &= all(
         address in allocated or address in imported or address in never_allocated for address in others
     )
     results.is_protected &= all(_is_unavailable(row, never_allocated) for row in failed)
+    results.is_protected &= all(pool["outcome"] != Outcome.FAILED for pool in pools)
     results.addresses += rows
     results.pools += [{**pool, "network": network} for pool in pools]
     results.claimed += entries
@@ -256,28 +259,27 @@ def _is_key_of(entry: SourceEntry, key: str) -> bool:
     return key == entry.holder
 
 
-def _is_pod_of(entry: SourceEntry, record: Mapping[str, Any]) -> bool:
+def _is_pod_of(entry: SourceEntry, record: responses.HistoryEntry) -> bool:
     """Returns whether a history record has all the labels that identify the entry's pod."""
     return bool(entry.labels) and set(entry.labels) <= set(record["allocation"]["labels"].items())
 
 
-def _read_history(address: Address, network: str) -> list[Mapping[str, Any]]:
+def _read_history(address: Address, network: str) -> list[responses.HistoryEntry]:
     """Returns the current and past allocations of an address on this node."""
-    target = path_of("v1", "cluster", "history", format_address(*address)) + query_of(local="true")
-    return [record for record in ask("GET", target)["entries"] if record["allocation"]["network"] == network]
+    history = ask(api.history(format_address(*address), local=True))
+    return [record for record in history["entries"] if record["allocation"]["network"] == network]
 
 
-def _is_unavailable(row: Mapping[str, Any], never_allocated: Ranges) -> bool:
+def _is_unavailable(row: AddressRow, never_allocated: Ranges) -> bool:
     """Returns whether the address in a failed row is nevertheless unavailable to new pods."""
-    if row.get("address") is None:  # the row is about a pool, or about an unreadable object
+    if row["address"] is None:  # the row is about an unreadable object
         return False
     return row["reason"] == Reason.IN_USE or parse_address(row["address"]) in never_allocated
 
 
-def _list_allocations(network: str) -> Iterator[Mapping[str, Any]]:
+def _list_allocations(network: str) -> Iterator[responses.Allocation]:
     """Yields the allocations in a network, from all daemons that respond."""
-    target = path_of("v1", "cluster", "allocations") + query_of(network=network)
-    return (allocation for kind, allocation in ask_entries(target) if kind == "allocations")
+    return stream_allocations(api.cluster_allocations(network=network), unanswered=[])
 
 
 def _allocated_addresses(network: str) -> set[Address]:

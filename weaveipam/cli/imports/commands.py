@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import IO, TYPE_CHECKING, TypedDict, Unpack
 
 import click
 
@@ -18,11 +18,15 @@ from weaveipam.cli.imports.cluster_import import finish_import, import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
 from weaveipam.cli.imports.service_pools import create_pools
 from weaveipam.cli.output import StepCounter, with_progress
+from weaveipam.client import api
 from weaveipam.integrations.migration import calico, hostlocal, metallb, whereabouts
 from weaveipam.integrations.migration.address_list import read_list
 from weaveipam.integrations.migration.entries import Findings, FormatError
 from weaveipam.integrations.migration.weave import read_weave
 from weaveipam.system.memory import available_bytes
+
+if TYPE_CHECKING:
+    from weaveipam.kube.client import Keep, Object
 
 FILE_MIB_MAX = 256
 """The size limit for the file of another IPAM. Weave Net needs a few hundred bytes per address."""
@@ -65,6 +69,15 @@ _options = combine_options(
 )
 
 
+class _Options(TypedDict):
+    """The values of `_options`."""
+
+    network: str | None
+    pool: str | None
+    durable: bool
+    dry_run: bool
+
+
 @common(remote=False)
 @click.group("import")
 def imports() -> None:
@@ -87,7 +100,9 @@ def imports() -> None:
 @_cni_network(help="Name of the CNI network. Default: the name of the directory.")
 @_ifname(default="eth0")
 @_options
-def from_host_local(*, directory: Path, cni_network: str | None, **options: Any) -> None:
+def from_host_local(
+    *, directory: Path, cni_network: str | None, ifname: str, **options: Unpack[_Options]
+) -> None:
     """
     Import addresses from the host-local CNI plugin.
 
@@ -99,7 +114,7 @@ def from_host_local(*, directory: Path, cni_network: str | None, **options: Any)
     findings = hostlocal.read_directory(
         (path.name, str(path), head) for path, head in heads if head is not None
     )
-    _claim(findings, ImportOptions(cni_network=cni_network or directory.resolve().name, **options))
+    _claim(findings, ImportOptions(cni_network or directory.resolve().name, ifname, **options))
 
 
 @common(
@@ -112,7 +127,7 @@ def from_host_local(*, directory: Path, cni_network: str | None, **options: Any)
 @_cni_network(default="weave", show_default=True, help="Name of the CNI network.")
 @_ifname(default="eth0")
 @_options
-def from_weave(*, file: Any, **options: Any) -> None:
+def from_weave(*, file: IO[bytes], cni_network: str, ifname: str, **options: Unpack[_Options]) -> None:
     """
     Import the addresses that Weave Net has allocated on this host.
 
@@ -123,7 +138,7 @@ def from_weave(*, file: Any, **options: Any) -> None:
     """
     with failing_on(FormatError):
         findings = read_weave(_read_all(file), file.name)
-    _claim(findings, ImportOptions(**options))
+    _claim(findings, ImportOptions(cni_network, ifname, **options))
 
 
 @common(
@@ -135,7 +150,7 @@ def from_weave(*, file: Any, **options: Any) -> None:
 @click.argument("file", metavar="FILE", type=click.File("rb"))
 @_options
 @_max_size(default=LIST_MIB_DEFAULT)
-def from_addresses(*, file: Any, max_size: int, **options: Any) -> None:
+def from_addresses(*, file: IO[bytes], max_size: int, **options: Unpack[_Options]) -> None:
     """
     Import a list of addresses from a text, CSV or JSON file.
 
@@ -170,7 +185,14 @@ _node = click.option(
 @_cni_network(default="weaveipam", show_default=True, help="Name of the CNI network that replaces Calico's.")
 @_ifname(default="eth0")
 @_options
-def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> None:
+def from_calico(
+    *,
+    files: tuple[IO[bytes], ...],
+    node: str | None,
+    cni_network: str,
+    ifname: str,
+    **options: Unpack[_Options],
+) -> None:
     """
     Import Calico's pools, and the addresses of this node's pods.
 
@@ -184,7 +206,7 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
     with _with_advice("calico"):
         cluster = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.API_VERSIONS)))
     warn_about_overlaps(cluster.pools)
-    import_cluster(cluster, ImportOptions(**options), node, "calico")
+    import_cluster(cluster, ImportOptions(cni_network, ifname, **options), node, "calico")
 
 
 @common(
@@ -201,7 +223,13 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
 # Only for the kubectl plugin, because an input that lacks a node's pods would free their addresses.
 @click.option("--finish", is_flag=True, hidden=True, help="Free the addresses that no pod in the input uses.")
 def from_whereabouts(
-    *, files: tuple[Any, ...], node: str | None, cni_network: str | None, finish: bool, **options: Any
+    *,
+    files: tuple[IO[bytes], ...],
+    node: str | None,
+    cni_network: str | None,
+    ifname: str,
+    finish: bool,
+    **options: Unpack[_Options],
 ) -> None:
     """
     Import whereabouts ranges, and the addresses of this node's pods.
@@ -219,11 +247,11 @@ def from_whereabouts(
 
     if finish and (options["dry_run"] or not files):
         raise click.UsageError("--finish needs a FILE with the pods of all nodes, and has no dry run")
-    node = node or ask("GET", "/v1/status")["name"]
+    node = node or ask(api.STATUS)["name"]
     objects = _load_objects(files, whereabouts.API_VERSIONS, keep=whereabouts.strip_pod, pods_of=node)
     with _with_advice("whereabouts"):
         cluster = whereabouts.read_whereabouts(objects, read_nad)
-    import_options = ImportOptions(cni_network=cni_network or "", **options)
+    import_options = ImportOptions(cni_network or "", ifname, **options)
     if finish:
         finish_import(cluster, import_options)
     else:
@@ -247,7 +275,7 @@ def from_whereabouts(
 @click.option("--wait", is_flag=True, help="Wait until weaveipam announces the addresses of all Services.")
 @_max_size(help=f"The size limit of the file, in MiB. Default: {FILE_MIB_MAX}, or less under a memory limit.")
 def from_metallb(
-    *, files: tuple[Any, ...], dry_run: bool, layer2: bool, wait: bool, max_size: int | None
+    *, files: tuple[IO[bytes], ...], dry_run: bool, layer2: bool, wait: bool, max_size: int | None
 ) -> None:
     """
     Import MetalLB's address pools as pools for Services.
@@ -276,21 +304,22 @@ def from_metallb(
 
 
 def _load_objects(
-    files: Sequence[Any],
+    files: Sequence[IO[bytes]],
     api_versions: Mapping[str, Sequence[str]],
     max_size_mib: int = FILE_MIB_MAX,
     *advice: str,
-    **more: Any,
-) -> list[Any]:
+    keep: Keep = lambda item: item,
+    pods_of: str = "",
+) -> list[Object]:
     """
     Reads Kubernetes objects from the files, or from the API server if there are no files.
 
-    `api_versions` and `more` are passed to `from_server`, and the others to `_read_all`.
+    `api_versions`, `keep` and `pods_of` are passed to `from_server`, and the others to `_read_all`.
     """
     from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
     if not files:
-        return from_server(api_versions, **more)
+        return from_server(api_versions, keep, pods_of=pods_of)
     return from_files(files, lambda file: _read_all(file, max_size_mib, *advice))
 
 
@@ -333,7 +362,7 @@ def _read_head(path: Path, size_bytes: int) -> bytes | None:
         raise Failure(f"cannot read {path}: {error.strerror}") from None
 
 
-def _read_all(file: Any, max_size_mib: int = FILE_MIB_MAX, *advice: str) -> bytes:
+def _read_all(file: IO[bytes], max_size_mib: int = FILE_MIB_MAX, *advice: str) -> bytes:
     """
     Reads an entire file, and warns if it is empty.
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 
 from weaveipam.cli.common import ask, note
+from weaveipam.client import api
 from weaveipam.integrations.migration.cluster import SourcePool
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Address
@@ -36,6 +37,6 @@ def warn_about_overlaps(pools: Iterable[SourcePool]) -> None:
 
 
 def _node_addresses() -> Iterator[Address]:
-    for member in ask("GET", "/v1/members"):
+    for member in ask(api.MEMBERS):
         with suppress(ValueError):  # the endpoint is unknown, or has a hostname
             yield ip_address(member["endpoint"].rpartition(":")[0].strip("[]"))

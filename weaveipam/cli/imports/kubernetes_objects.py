@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import IO
 
 from weaveipam.cli.common import Failure, note
 from weaveipam.cli.output import StepCounter
@@ -18,7 +18,7 @@ SLOW_BYTES = 4 << 20
 """The file size above which a progress message is printed, because parsing takes several seconds."""
 
 
-def from_files(files: Sequence[Any], read: Callable[[Any], bytes]) -> list[Object]:
+def from_files(files: Sequence[IO[bytes]], read: Callable[[IO[bytes]], bytes]) -> list[Object]:
     """
     Returns the objects in files of kubectl output. `read` returns the content of one file.
 

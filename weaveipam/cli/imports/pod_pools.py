@@ -27,7 +27,7 @@ import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import count
-from typing import Any
+from typing import Literal, TypeAlias, TypedDict
 
 from ring.address import (
     Family,
@@ -41,9 +41,10 @@ from ring.address import (
     union,
 )
 from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
-from weaveipam.cli.imports.addresses import ImportOptions, Outcome
+from weaveipam.cli.imports.addresses import ImportOptions, Outcome, PoolRow
 from weaveipam.cli.imports.reservation_labels import FINISHED, KEPT, UNRECORDED, ranges_patch, read_ranges
-from weaveipam.client.sync_transport import path_of
+from weaveipam.client import api
+from weaveipam.client.responses import ChangedPool, PoolChanged
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
@@ -69,9 +70,18 @@ The maximum number of attempts to create or widen a pool.
 More attempts rarely help, because all nodes make the same change.
 """
 
-Pool = Mapping[str, Any]
+Pool: TypeAlias = ChangedPool
 """A pool as the HTTP API returns it."""
-Patch = dict[str, Any]
+LabelPatch: TypeAlias = dict[str, str | None]
+"""Changes to a pool's labels. None removes a label."""
+
+
+class Patch(TypedDict, total=False):
+    """The settings that an import changes in an existing pool."""
+
+    ranges: list[str | Mapping[str, object]]
+    reserve: list[str] | None
+    labels: LabelPatch
 
 
 class PoolAdopter:
@@ -126,7 +136,7 @@ class PoolAdopter:
 
     def _refresh(self) -> None:
         """Reads the pools from the daemon again, and indexes those in the import's network."""
-        pools = ask("GET", "/v1/pools")
+        pools = ask(api.POOLS)
         self._used_names = {pool["name"] for pool in pools}
         self._pools: list[Pool] = []
         self._by_range: RangeIndex[Pool] = RangeIndex()
@@ -145,11 +155,11 @@ class PoolAdopter:
         pools = self._by_range.overlapping(source_pool.family, source_pool.range)
         return list({pool["name"]: pool for pool in pools}.values())
 
-    def addresses(self, *fields: str) -> Ranges:
+    def addresses(self, *fields: Literal["excluded", "reserved", "gateways"]) -> Ranges:
         """Returns the addresses that the pools list in the given fields, such as `excluded`."""
         return Ranges(parse_range(text) for pool in self._pools for field in fields for text in pool[field])
 
-    def create_pools(self, is_running: Callable[[SourceEntry], bool]) -> list[dict[str, Any]]:
+    def create_pools(self, is_running: Callable[[SourceEntry], bool]) -> list[PoolRow]:
         """
         Creates or widens pools together with their reservations, and returns a row for each source pool.
 
@@ -175,9 +185,7 @@ class PoolAdopter:
             rows.append(row)
         return rows
 
-    def _ensure_pool(
-        self, source_pool: SourcePool, is_running: Callable[[SourceEntry], bool]
-    ) -> dict[str, Any]:
+    def _ensure_pool(self, source_pool: SourcePool, is_running: Callable[[SourceEntry], bool]) -> PoolRow:
         """Makes sure that a source pool's addresses are in a pool, and returns its output row."""
         pools = self._overlapping(source_pool)
         has_nad = NAD_NAMESPACE_LABEL in source_pool.settings.get("labels", {})
@@ -193,7 +201,7 @@ class PoolAdopter:
 
     def _ensure_subnet_pools(
         self, source_pool: SourcePool, pools: Sequence[Pool], is_running: Callable[[SourceEntry], bool]
-    ) -> dict[str, Any]:
+    ) -> PoolRow:
         """
         Creates or widens pools until they cover the needed parts of a subnet, and returns its output row.
 
@@ -232,9 +240,7 @@ class PoolAdopter:
         covering = [pool for pool in (*for_pods, *pools) if _format_overlap(pool, family, needed)]
         return _existing_row(imported_pool or (covering or pools)[0], source_pool, notes)
 
-    def _create(
-        self, source_pool: SourcePool, parts: Sequence[Range], notes: Sequence[str]
-    ) -> dict[str, Any]:
+    def _create(self, source_pool: SourcePool, parts: Sequence[Range], notes: Sequence[str]) -> PoolRow:
         """Creates a pool with the given parts of a source pool, and returns its output row."""
         name, family = self._choose_name(source_pool.name), source_pool.family
         ranges = format_ranges(family, parts)
@@ -253,14 +259,14 @@ class PoolAdopter:
             if self._options.dry_run:
                 self.planned += map(parse_range, ranges)
             else:
-                self._remember_pool(
-                    ask_with_consensus("POST", "/v1/pools", CONSENSUS_TIMEOUT_S, settings)["pool"]
-                )
+                self._remember_pool(_apply(api.create_pool(settings, CONSENSUS_TIMEOUT_S)))
         except Refused as refused:
             return _row(name, ranges, Outcome.FAILED, refused.message)
         return _row(name, ranges, CREATED, ". ".join(notes))
 
-    def _label_unrecorded(self, labels: Mapping[str, str], ranges: Iterable[str], family: Family) -> Patch:
+    def _label_unrecorded(
+        self, labels: Mapping[str, str], ranges: Iterable[str], family: Family
+    ) -> LabelPatch:
         """Returns the changes to a pool's labels that record the unrecorded addresses in its new ranges."""
         added = ((family, part) for part in _inside(self._unrecorded, ranges, family))
         return ranges_patch(labels, UNRECORDED, [*read_ranges(labels, UNRECORDED), *added])
@@ -284,7 +290,7 @@ class PoolAdopter:
         missing: Sequence[Range],
         busy: Sequence[Range],
         notes: Sequence[str],
-    ) -> dict[str, Any]:
+    ) -> PoolRow:
         """Adds the `missing` addresses to a pool, and reserves the `busy` ones in the same change."""
         name, family = pool["name"], source_pool.family
         added = format_ranges(family, missing)
@@ -308,9 +314,7 @@ class PoolAdopter:
             if self._options.dry_run:
                 self.planned += map(parse_range, added)
             else:
-                ranges = ask_with_consensus(
-                    "PATCH", path_of("v1", "pools", name), CONSENSUS_TIMEOUT_S, patch
-                )["pool"]["ranges"]
+                ranges = _apply(api.change_pool(name, patch, CONSENSUS_TIMEOUT_S))["ranges"]
                 self._refresh()
         except Refused as refused:
             return _row(name, added, Outcome.FAILED, refused.message)
@@ -405,9 +409,9 @@ class PoolAdopter:
                     added.append(block)
             after[family] = subtract(union((*before, *added)), _never_allocated(pool, family))
         labels = self._plan_label(pool, is_new=is_new) | self._plan_exceptions(pool, is_new=is_new)
-        return _patch(pool, after) | ({"labels": labels} if labels else {})
+        return _patch(pool, after, labels)
 
-    def _plan_exceptions(self, pool: Pool, *, is_new: bool) -> Patch:
+    def _plan_exceptions(self, pool: Pool, *, is_new: bool) -> LabelPatch:
         """Returns the changes to a pool's `reservation_labels`, before the import reserves addresses."""
         if not self._subnets_of(pool):
             return {}
@@ -423,7 +427,7 @@ class PoolAdopter:
             patch |= ranges_patch(labels, KEPT, kept) | {FINISHED: None}
         return patch
 
-    def _plan_label(self, pool: Pool, *, is_new: bool) -> Patch:
+    def _plan_label(self, pool: Pool, *, is_new: bool) -> LabelPatch:
         """Returns the change to a pool's digest label. `is_new` is set if its entries are being reserved."""
         subnets = self._subnets_of(pool)
         is_complete = all((subnet.family, subnet.range) in self._covered_subnets for subnet in subnets)
@@ -487,7 +491,7 @@ class PoolAdopter:
                 *_reserved_by_operator(pool, family),
             ]
             after[family] = subtract(before, subtract(union(freed), union(permanent)))
-        return _patch(pool, after)
+        return _patch(pool, after, {})
 
     def reserved_by_import(self) -> Ranges:
         """Returns the addresses whose reservations `finish` would lift."""
@@ -513,7 +517,7 @@ class PoolAdopter:
         labels = ranges_patch(before, KEPT, ()) | ranges_patch(before, UNRECORDED, ())
         if _digest_of(pool) and FINISHED not in before:
             labels[FINISHED] = "true"
-        return _patch(pool, after) | ({"labels": labels} if labels else {})
+        return _patch(pool, after, labels)
 
     def _update(self, plan: Callable[[], Mapping[str, Patch]]) -> None:
         """
@@ -533,7 +537,7 @@ class PoolAdopter:
                 return
             try:
                 for name, patch in patches.items():
-                    ask_with_consensus("PATCH", path_of("v1", "pools", name), CONSENSUS_TIMEOUT_S, patch)
+                    ask_with_consensus(api.change_pool(name, patch, CONSENSUS_TIMEOUT_S))
                     applied.append((name, patch))
             except Refused as refused:
                 if refused.reason != Reason.CONFLICT:
@@ -565,6 +569,13 @@ class PoolAdopter:
                 if reserved := subtract(unallocated, subtract(unallocated, _reserved(pool, family))):
                     ranges_by_pool.setdefault(pool["name"], []).extend(format_ranges(family, reserved))
         return ranges_by_pool
+
+
+def _apply(change: api.Call[PoolChanged]) -> Pool:
+    """Creates or changes a pool, and returns it. Raises `Refused` if the cluster rejects the change."""
+    pool = ask_with_consensus(change)["pool"]
+    assert pool is not None, "only a deletion has no pool"
+    return pool
 
 
 def _find_conflict(pool: Pool, source_pool: SourcePool) -> str:
@@ -601,7 +612,7 @@ def _shorten(name: str) -> str:
     return name[-NAME_CHARACTERS_MAX:].lstrip("-._")
 
 
-def _link_settings(source_pool: SourcePool) -> dict[str, Any]:
+def _link_settings(source_pool: SourcePool) -> dict[str, int | bool]:
     """
     Returns the settings for a part of a subnet.
 
@@ -621,19 +632,20 @@ def _ranges_of(pools: Iterable[Pool], family: Family) -> tuple[Range, ...]:
     return _of_family((text for pool in pools for text in pool["ranges"]), family)
 
 
-def _existing_row(pool: Pool, source_pool: SourcePool, notes: Sequence[str]) -> dict[str, Any]:
+def _existing_row(pool: Pool, source_pool: SourcePool, notes: Sequence[str]) -> PoolRow:
     if pool["name"] != source_pool.name:
         notes = [f"it has the addresses of {source_pool.name}", *notes]
     return _row(pool["name"], pool["ranges"], EXISTS, ". ".join(notes))
 
 
-def _patch(pool: Pool, reserved: Mapping[Family, tuple[Range, ...]]) -> Patch:
-    """Returns the patch that sets a pool's reservations, which is empty if they already match."""
-    if all(reserved[family] == _reserved(pool, family) for family in Family):
-        return {}
-    return {
-        "reserve": [text for family in Family for text in format_ranges(family, reserved[family])] or None
-    }
+def _patch(pool: Pool, reserved: Mapping[Family, tuple[Range, ...]], labels: LabelPatch) -> Patch:
+    """Returns the patch that sets a pool's reservations unless they already match, and changes its labels."""
+    patch: Patch = {"labels": labels} if labels else {}
+    if any(reserved[family] != _reserved(pool, family) for family in Family):
+        patch["reserve"] = [
+            text for family in Family for text in format_ranges(family, reserved[family])
+        ] or None
+    return patch
 
 
 def _digest_of(pool: Pool) -> str:
@@ -680,5 +692,5 @@ def _of_family(ranges: Iterable[str], family: Family) -> tuple[Range, ...]:
     return union(addresses for other, addresses in map(parse_range, ranges) if other is family)
 
 
-def _row(name: str, ranges: list[str], outcome: str, detail: str) -> dict[str, Any]:
+def _row(name: str, ranges: list[str], outcome: str, detail: str) -> PoolRow:
     return {"name": name, "ranges": ranges, "outcome": str(outcome), "detail": detail or None}

@@ -19,6 +19,7 @@ from weaveipam.cli.imports.addresses import POOL_COLUMNS, Outcome
 from weaveipam.cli.imports.announcers import find_announcers
 from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, CREATED, EXISTS
 from weaveipam.cli.output import Table, emit
+from weaveipam.client import api
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.values import Pool
@@ -67,7 +68,7 @@ def create_pools(conversion: Conversion, *, dry_run: bool, wait: bool) -> None:
     if not dry_run:
         require_current_pools(CONSENSUS_TIMEOUT_S)
     existing = _ExistingPools()
-    definitions = {document["name"]: document["definition"] for document in ask("GET", "/v1/pools")}
+    definitions = {document["name"]: document["definition"] for document in ask(api.POOLS)}
     for definition in definitions.values():
         with suppress(ValueError):  # if this pool is skipped, the daemon still rejects any overlap with it
             existing.add(parse_pool(definition))
@@ -117,7 +118,7 @@ def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool
         return Outcome.FAILED, problems[0]
     if not dry_run:
         try:
-            ask_with_consensus("POST", "/v1/pools", CONSENSUS_TIMEOUT_S, table)
+            ask_with_consensus(api.create_pool(table, CONSENSUS_TIMEOUT_S))
         except Refused as refused:
             return Outcome.FAILED, refused.message
     existing.add(imported)

@@ -18,7 +18,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any
 
 from ring.address import Family, Range, format_address, meeting, parse_range, subtract, union
 from weaveipam.cli.common import ask
@@ -26,6 +25,7 @@ from weaveipam.cli.output import with_progress
 from weaveipam.cli.records.listing import AllocationIndex, ready_status
 from weaveipam.cli.records.prefetch import dense_blocks
 from weaveipam.cli.records.results import Claim, Result
+from weaveipam.client import api
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason
@@ -80,7 +80,7 @@ class RecordClaimer:
                 )
         self._owners: dict[RingId, RangeMap[tuple[str, str]]] = {}
         """The name and incarnation of the owner of each address."""
-        for run in ask("GET", "/v1/ring"):
+        for run in ask(api.ring()):
             family, addresses = parse_range(run["range"])
             owners = self._owners.setdefault(RingId(run["network"], family), RangeMap())
             owners.put(addresses, (run["owner"], run["owner_incarnation"]))
@@ -198,9 +198,14 @@ class RecordClaimer:
         """
         from weaveipam.cli.records.concurrent_claims import send_claims  # noqa: PLC0415 - slow to import
 
-        fields = {"key", "network", "addresses", "durable", "labels"}
-        bodies = [{name: body[name] for name in fields & set(body)} for body in map(self._request, records)]
-        return send_claims([Claim(self.node, body, release=False) for body in bodies], prefetches=())
+        claims = []
+        for record in records:
+            body: api.AllocationRequest = {"key": record.key, "network": record.network}
+            body |= {"addresses": [*map(str, record.addresses)], "durable": record.durable}
+            if record.labels:
+                body["labels"] = dict(record.labels)
+            claims.append(Claim(self.node, body, release=False))
+        return send_claims(claims, prefetches=())
 
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
@@ -217,7 +222,7 @@ class RecordClaimer:
 
     def _prefetches(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
-    ) -> Iterator[tuple[str, dict[str, Any]]]:
+    ) -> Iterator[tuple[str, api.AllocationRequest]]:
         """
         Yields a node and a request for each block that the node should obtain before its claims.
 
@@ -251,8 +256,8 @@ class RecordClaimer:
                 movable = self._transferable(pool, part, node)
                 free = [span for piece in movable for span in subtract([piece], meeting(in_use, piece))]
                 for block in dense_blocks(addresses, free, claimed):
-                    request = {"key": "prefetch", "network": pool.network, "pool": pool.name}
-                    yield node, request | block_fields(part.family, block)
+                    fields = block_fields(part.family, block)
+                    yield node, {"key": "prefetch", "network": pool.network, "pool": pool.name, **fields}
 
     def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:  # noqa: ARG002 - used by BackupClaimer
         """Returns the parts of a pool range in which a node can obtain blocks, sorted and disjoint."""
@@ -404,7 +409,7 @@ class RecordClaimer:
             candidates, key=lambda pair: (pair[1].range.size, pair[0].name != address.pool), default=None
         )
 
-    def _request(self, record: AllocationRecord) -> dict[str, Any]:
+    def _request(self, record: AllocationRecord) -> api.AllocationRequest:
         """Builds the body of the claim for a record whose addresses are all in pools."""
         first = record.addresses[0]
         pools = {pool.name: pool for _, pool in self._pools_of(record)}
@@ -412,17 +417,20 @@ class RecordClaimer:
             self._preallocated.get((record.network, address.family, address.range.start))
             for address in record.addresses
         )
-        body: dict[str, Any] = {
+        body: api.AllocationRequest = {
             "key": record.key,
             "network": record.network,
             "pools": list(pools),
-            "name": record.name or next(filter(None, names), None),
             "sticky": bool(record.name),
             "cluster_key": record.cluster_key,
             "durable": record.durable,
-            "labels": dict(record.labels),
-            "ttl": record.ttl,
         }
+        if name := record.name or next(filter(None, names), None):
+            body["name"] = name
+        if record.labels:
+            body["labels"] = dict(record.labels)
+        if record.ttl is not None:
+            body["ttl"] = record.ttl
         if first.range.size > 1:
             body |= block_fields(first.family, first.range)
         else:
@@ -431,7 +439,7 @@ class RecordClaimer:
                 body["kind"] = PrefixKind.POOL.value  # an aggregate rejects addresses without a kind
         if record.is_idle:
             body |= {"key": _temporary_key(record), "ttl": TEMPORARY_KEY_TTL_S}
-        return {name: value for name, value in body.items() if value not in (None, {})}
+        return body
 
 
 def local_claimer(*, dry_run: bool, only_pool: str | None) -> RecordClaimer:
@@ -439,16 +447,16 @@ def local_claimer(*, dry_run: bool, only_pool: str | None) -> RecordClaimer:
     from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
 
     node = ready_status()["name"]
-    pools = [parse_pool(pool["definition"]) for pool in ask("GET", "/v1/pools")]
+    pools = [parse_pool(pool["definition"]) for pool in ask(api.POOLS)]
     reachable = {
         (member["name"], member["incarnation"])
-        for member in ask("GET", "/v1/members")
+        for member in ask(api.MEMBERS)
         if member["state"] in {"alive", "suspect"}
     }
     return RecordClaimer(node, pools, reachable, dry_run=dry_run, only_pool=only_pool)
 
 
-def block_fields(family: Family, block: Range) -> dict[str, Any]:
+def block_fields(family: Family, block: Range) -> api.AllocationRequest:
     """Returns the fields of a request for exactly this block."""
     return {"address": format_address(family, block.start), "prefix_length": family.prefix_length(block.size)}
 

@@ -12,17 +12,17 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, zip_longest
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from weaveipam.cli.common import Failure, Unreachable, client, require_daemon
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Claim, Result
+from weaveipam.client import api
 from weaveipam.client.async_transport import CONNECTIONS_MAX, AsyncTransport
 from weaveipam.client.errors import RefusedError, UnreachableError
-from weaveipam.client.sync_transport import target_of
 from weaveipam.core.protocol.requests import Reason
 
 S = TypeVar("S")
@@ -43,11 +43,9 @@ Together they use half of the 1,024 pending requests that a daemon allows, which
 clients.
 """
 BATCH_WAIT_S = 2 * CLAIM_WAIT_S
-_CLAIM = target_of("allocations", wait_s=CLAIM_WAIT_S)
-_PREFETCH = target_of("allocations", wait_s=PREFETCH_WAIT_S, dry_run="true")
 
 
-def send_claims(claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]) -> list[Result]:
+def send_claims(claims: Sequence[Claim], prefetches: Sequence[api.AllocationRequest]) -> list[Result]:
     """
     Sends each claim to the connected daemon, and returns the results in the same order.
 
@@ -61,7 +59,9 @@ def send_claims(claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]
     return _run(len(claims), lambda sender: sender.send(claims, prefetches))
 
 
-def restore_claims(claims: Sequence[Claim], prefetches: Sequence[tuple[str, dict[str, Any]]]) -> list[Result]:
+def restore_claims(
+    claims: Sequence[Claim], prefetches: Sequence[tuple[str, api.AllocationRequest]]
+) -> list[Result]:
     """
     Claims addresses that are held for a restore, and returns the results in the same order.
 
@@ -98,21 +98,25 @@ class _Sender:
         self._silent: set[str] = set()
         """The members that did not respond to a batch. No further batches are sent to them."""
 
-    async def send(self, claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]) -> list[Result]:
+    async def send(
+        self, claims: Sequence[Claim], prefetches: Sequence[api.AllocationRequest]
+    ) -> list[Result]:
         await _map_concurrently(self._prefetch, prefetches, CONNECTIONS_MAX)
         return await _map_concurrently(self._claim, claims, CONNECTIONS_MAX)
 
-    async def _prefetch(self, body: Mapping[str, Any]) -> None:
+    async def _ask(self, call: api.Call[T]) -> T:
+        return call.read(await self._transport.ask(call.method, call.target, call.body, call.waits_s))
+
+    async def _prefetch(self, body: api.AllocationRequest) -> None:
         with suppress(RefusedError):  # each claim then obtains its own address, which is only slower
-            await self._transport.ask("POST", _PREFETCH, body, PREFETCH_WAIT_S)
+            await self._ask(api.allocate(body, dry_run=True, wait_s=PREFETCH_WAIT_S))
 
     async def _claim(self, claim: Claim) -> Result:
         body = claim.body
         try:
-            await self._transport.ask("POST", _CLAIM, body, CLAIM_WAIT_S)
+            await self._ask(api.allocate(body, wait_s=CLAIM_WAIT_S))
             if claim.release:
-                release = target_of("allocations", body["key"], network=body["network"])
-                await self._transport.ask("DELETE", release)
+                await self._ask(api.release(body["key"], body["network"]))
         except RefusedError as error:
             return self._count(Result.failed(error.reason, error.detail))
         return self._count(Result.restored())
@@ -135,11 +139,10 @@ class _Sender:
         """Sends claims with the same node and `release` flag in one request, and returns their results."""
         node, _, release = claims[0]
         if node not in self._silent:
-            flags = {"dry_run": json.dumps(dry_run), "release": json.dumps(release)}
-            target = target_of("cluster", "restore", wait_s=BATCH_WAIT_S, node=node, **flags)
+            bodies = [claim.body for claim in claims]
+            call = api.restore(bodies, node=node, dry_run=dry_run, then_release=release, wait_s=BATCH_WAIT_S)
             try:
-                body = {"claims": [claim.body for claim in claims]}
-                response = await self._transport.ask("POST", target, body, BATCH_WAIT_S)
+                response = await self._ask(call)
             except RefusedError as error:
                 return [Result.failed(error.reason, error.detail)] * len(claims)
             if not response["unanswered"]:

@@ -3,39 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import TYPE_CHECKING
 
-from weaveipam.cli.common import Failure, ask, ask_entries, note
+from weaveipam.cli.common import Failure, ask, note, stream_allocations
+from weaveipam.client import api
 from weaveipam.client.silent_members import names_of
-from weaveipam.client.sync_transport import target_of
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_record
 from weaveipam.integrations.migration.range_index import RangeIndex
+
+if TYPE_CHECKING:
+    from weaveipam.client import responses
 
 LIST_WAIT_S = 10.0
 """How many seconds a member may take to send one page of its allocations."""
 
 
-def ready_status() -> Any:
+def ready_status() -> responses.Status:
     """Returns the daemon's status. Raises `Failure` if the daemon is not ready."""
-    status = ask("GET", "/v1/status")
+    status = ask(api.STATUS)
     if not status["ready"]:
         raise Failure(f"the daemon is not ready: {status['why_not_ready'] or status['state']}")
     return status
 
 
-def list_records(keep: Callable[[AllocationRecord], object]) -> tuple[list[AllocationRecord], list[Any]]:
+def list_records(
+    keep: Callable[[AllocationRecord], object],
+) -> tuple[list[AllocationRecord], list[responses.SilentMember]]:
     """
     Returns the cluster's allocations that `keep` accepts, and the members that did not respond.
 
     The response is streamed, so the other allocations use no memory.
     """
-    records, unanswered = [], []
-    for kind, entry in ask_entries(target_of("cluster", "allocations", wait_s=LIST_WAIT_S)):
-        if kind == "allocations" and keep(record := read_record(entry)):
-            records.append(record)
-        elif kind == "unanswered":
-            unanswered.append(entry)
-    return records, unanswered
+    unanswered: list[responses.SilentMember] = []
+    allocations = stream_allocations(api.cluster_allocations(wait_s=LIST_WAIT_S), unanswered)
+    return [*filter(keep, map(read_record, allocations))], unanswered
 
 
 def list_reachable(keep: Callable[[AllocationRecord], object] = bool) -> list[AllocationRecord]:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from weaveipam.client.api import AllocationRequest
 
 
 class Claim(NamedTuple):
     """A request for an allocation, and the node that should receive it."""
 
     node: str
-    body: dict[str, Any]
+    body: AllocationRequest
     release: bool
     """Whether to release the key afterwards, which leaves its sticky name idle."""
 

@@ -31,9 +31,11 @@ class Preview(PlanStore):
         """The plan as it would be after the release."""
         self._removed = removed
 
-    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listing:
+    async def addresses(
+        self, instance: InstanceName, block: Block, *, pool: str | None = None, label: str | None = None
+    ) -> Listing:
         """Lists the allocations in a block, omitting those that would have been released."""
-        listing = await super().addresses(instance, block, **filters)
+        listing = await super().addresses(instance, block, pool=pool, label=label)
         return listing._replace(
             allocations=[address for address in listing.allocations if not self._is_released(address)]
         )

@@ -217,22 +217,26 @@ class PlanStore:
         """Deletes a pool, which must be empty."""
         await self._daemon.delete_pool(name)
 
-    async def addresses(self, instance: InstanceName, block: Block, **filters: str) -> Listing:
+    async def addresses(
+        self, instance: InstanceName, block: Block, *, pool: str | None = None, label: str | None = None
+    ) -> Listing:
         """
         Lists the allocations in a block. Only the members that own part of the block are queried.
 
-        `filters` can contain the HTTP API's `pool` and `label` parameters.
+        `pool` and `label` are the filters of the HTTP API.
         """
-        listing = await self._daemon.listing(network=names.network_of(instance), within=block, **filters)
+        listing = await self._daemon.listing(
+            network=names.network_of(instance), within=block, pool=pool, label=label
+        )
         return Listing(_addresses(listing.allocations), listing.unanswered)
 
-    async def claims(self, instance: InstanceName, **filters: str) -> Listing:
+    async def claims(self, instance: InstanceName, *, label: str | None = None) -> Listing:
         """
         Lists the addresses and references of all claims in an instance.
 
         Every claim has a cluster-wide key, so only the members that may have such keys are queried.
         """
-        listing = await list_named(self._daemon, network=names.network_of(instance), **filters)
+        listing = await list_named(self._daemon, network=names.network_of(instance), label=label)
         return Listing(_addresses(listing.allocations), listing.unanswered)
 
     async def records(self, instance: InstanceName) -> Listing:

@@ -56,7 +56,7 @@ pool.add_command(pools, "list")
     "weaveipam pool create edge --range 192.0.2.10-192.0.2.90 --prefix-length 24 --gateway 192.0.2.1",
     "weaveipam pool create web --range 10.65.0.0/24 --route 10.0.0.0/8=10.65.0.1 --pod-selector app=web",
     "weaveipam pool create red --file red.toml",
-    "weaveipam pool create services --range 10.33.0.0/24 --gateway none",
+    "weaveipam pool create lan --range 10.33.0.0/24 --services layer2",
     "weaveipam pool create racks --range 10.50.0.0/16 --kind aggregate",
     "weaveipam pool create rack-7 --range /26 --parent racks --manual  # any free /26 in racks",
 )

@@ -329,6 +329,7 @@ def test_the_pod_network_needs_a_safe_method_of_calico(user: Administrator) -> N
     assert "first-found" in user.run(install, fails=True)
     assert "first-found" in user.run(INSTALL, fails=True)
     user.run(f"{INSTALL} --dry-run=server --set podNetwork.enabled=false,services.enabled=true")
+    user.run(f"{INSTALL} --dry-run=server --set cleanNodes=true")
     user.run(f"{set_env} IP_AUTODETECTION_METHOD=kubernetes-internal-ip")
     user.run(install)
 

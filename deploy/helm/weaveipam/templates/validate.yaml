@@ -175,8 +175,10 @@ the tag with which the chart was packaged is always right.
       "Weave Net runs in this cluster, and uses the ports 6781 to 6784. "
       "Add --set ports.gossip=7783,ports.http=7784") }}
   {{- end }}
-  {{- if and $values.enabled $network.enabled }}{{ include "weaveipam.checkBundledNetwork" $ }}{{ end }}
-  {{- range and $values.enabled $network.enabled | ternary (list "kube-system" "calico-system") list }}
+  {{- /* A cleanup also has no DaemonSet weaveipam, but starts no pod network. */}}
+  {{- $startsNetwork := and $values.enabled $network.enabled (not $values.cleanNodes) }}
+  {{- if $startsNetwork }}{{ include "weaveipam.checkBundledNetwork" $ }}{{ end }}
+  {{- range $startsNetwork | ternary (list "kube-system" "calico-system") list }}
     {{- with lookup "apps/v1" "DaemonSet" . "calico-node" }}
       {{- $env := dict }}
       {{- range (first .spec.template.spec.containers).env }}{{ $_ := set $env .name .value }}{{ end }}
@@ -189,6 +191,6 @@ the tag with which the chart was packaged is always right.
     {{- end }}
   {{- end }}
 {{- end }}
-{{- if and $values.enabled $values.networkPolicy.enabled }}
+{{- if and $values.enabled $values.networkPolicy.enabled (not $values.cleanNodes) }}
   {{- include "weaveipam.checkBundledEnforcer" . }}
 {{- end }}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from ring.address import Family, format_range
@@ -31,7 +33,8 @@ async def test_a_short_page_hides_nothing(
 ) -> None:
     """Addresses after the last available one are hidden only if NetBox would have sent more."""
     server.page_max = page_max
-    parent, block = (server.database.add(PREFIXES, prefix=f"10.0.0.0/{length}") for length in (24, 28))
+    parent: Any = server.database.add(PREFIXES, prefix="10.0.0.0/24")
+    block: Any = server.database.add(PREFIXES, prefix="10.0.0.0/28")
     for last in lasts:
         server.database.add(ADDRESSES, address=f"10.0.0.{last}/24")
 

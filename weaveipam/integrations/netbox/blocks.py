@@ -7,14 +7,13 @@ the pool has taken from it. This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from ipaddress import ip_interface
-from typing import Any
 
 from ring.address import Family, Range, format_range, parse_range, subtract, union
-from weaveipam.client.documents import Document
+from weaveipam.client.responses import ClusterPool, Pool
 from weaveipam.config.netbox import Network, Source
-from weaveipam.config.pool_definition import range_tables
+from weaveipam.config.pool_definition import RangeDefinition, RangeOptions, range_tables
 from weaveipam.config.range_drafts import edges, has_edges, link_of
 from weaveipam.integrations.netbox.client import Record
 
@@ -32,24 +31,24 @@ def ranges_in(texts: Iterable[str], family: Family) -> tuple[Range, ...]:
 def addresses_of(record: Record) -> str:
     """Returns the addresses of a NetBox prefix, IP address or IP range, as a string for `ranges_in`."""
     if "prefix" in record:
-        return str(record["prefix"])
-    fields = ("address",) if "address" in record else ("start_address", "end_address")
-    return "-".join(str(ip_interface(record[field]).ip) for field in fields)
+        return record["prefix"]
+    texts = [record["address"]] if "address" in record else [record["start_address"], record["end_address"]]
+    return "-".join(str(ip_interface(text).ip) for text in texts)
 
 
-def why_cannot_grow(source: Source, pool: Document) -> str:
+def why_cannot_grow(source: Source, pool: Pool) -> str:
     """Returns the reason why a pool cannot use another block, or "" if it can."""
     settings = pool["definition"]
     for key in ("kind", "limit", "pod_cidr"):
         if settings.get(key):
             return f"pool {source.pool} has the setting {key}, so it cannot grow. Use another pool"
-    for key in ("per_node", "block_size"):
-        if (_block_size_setting(key, source, pool) or 0) > 1 << (source.prefix.max_prefixlen - source.block):
+    for key, texts in (("per_node", settings.get("per_node")), ("block_size", settings.get("block_size"))):
+        if (_block_size(texts, source) or 0) > 1 << (source.prefix.max_prefixlen - source.block):
             return f"a block of /{source.block} is smaller than {key} of pool {source.pool}. Use larger ones"
     return ""
 
 
-def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
+def is_low(source: Source, pool: Pool, counts: Iterable[ClusterPool]) -> bool:
     """
     Returns whether a pool is low on free addresses, and so needs another block.
 
@@ -58,7 +57,7 @@ def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
     family = Family(source.prefix.version)
     if pool["disabled"]:
         return False
-    node_block = _block_size_setting("per_node", source, pool)
+    node_block = _block_size(pool["definition"].get("per_node"), source)
     # Each new node needs a whole `per_node` block, so only addresses outside the existing nodes' blocks
     # count.
     if node_block is not None:
@@ -68,14 +67,12 @@ def is_low(source: Source, pool: Document, counts: Iterable[Document]) -> bool:
     pool_counts = [
         count for count in counts if (count["name"], count["family"]) == (source.pool, int(family))
     ]
-    return bool(
-        sum(count["free"] + count["cooling"] + count["unreachable"] for count in pool_counts) < source.low
-    )
+    return sum(count["free"] + count["cooling"] + count["unreachable"] for count in pool_counts) < source.low
 
 
 def entries_for(
-    source: Source, piece: Range, foreign: Sequence[Range], pool: Document | None
-) -> list[Record]:
+    source: Source, piece: Range, foreign: Sequence[Range], pool: Pool | None
+) -> list[RangeDefinition]:
     """
     Returns the entry to add to a pool's `ranges` for a block, or for part of a block.
 
@@ -95,7 +92,7 @@ def entries_for(
     unusable = [*foreign, *edges(family, length, link), *ranges_in({gateway} - {"none"}, family)]
     if not subtract((piece,), union(unusable)):
         return []
-    entry = {
+    entry: RangeDefinition = {
         **_inherited_settings(source, pool),
         "range": format_range(family, piece),
         "prefix_length": length,
@@ -122,7 +119,7 @@ def _subnet_length(source: Source) -> int:
     return {"block": source.block, "prefix": prefix.prefixlen, "none": prefix.max_prefixlen}[source.subnet]
 
 
-def _inherited_settings(source: Source, pool: Document | None) -> Mapping[str, Any]:
+def _inherited_settings(source: Source, pool: Pool | None) -> RangeOptions:
     """
     Returns the settings that a new range inherits from the pool's first range of the same family.
 
@@ -135,19 +132,19 @@ def _inherited_settings(source: Source, pool: Document | None) -> Mapping[str, A
             if range_family is family:
                 same_link = source.subnet == "prefix" and range_of(source.prefix).covers(addresses)
                 routes = [route for route in entry.get("routes", ()) if same_link or "gw" not in route]
-                settings = {
-                    "dns": entry.get("dns"),
-                    "routes": routes,
-                    "vlan": same_link and entry.get("vlan"),
-                }
-                return {key: value for key, value in settings.items() if value}
+                settings: RangeOptions = {"routes": routes} if routes else {}
+                if dns := entry.get("dns"):
+                    settings["dns"] = dns
+                if same_link and (vlan := entry.get("vlan")):
+                    settings["vlan"] = vlan
+                return settings
     return {}
 
 
-def _block_size_setting(key: str, source: Source, pool: Document) -> int | None:
+def _block_size(texts: Sequence[str] | None, source: Source) -> int | None:
     """Returns the block size, in addresses, of the setting `per_node` or `block_size`, or None if unset."""
     bits = source.prefix.max_prefixlen
-    lengths = [int(text[1:]) for text in pool["definition"].get(key, ())]
+    lengths = [int(text[1:]) for text in texts or ()]
     if not lengths:
         return None
     # The setting lists one prefix length for both families, or the IPv4 length followed by the IPv6 length.

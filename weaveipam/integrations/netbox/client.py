@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple, TypeAlias, TypedDict
 
 import aiohttp
 from yarl import URL
@@ -20,7 +20,8 @@ from yarl import URL
 from weaveipam.client.endpoint import client_tls_context
 from weaveipam.integrations.address_manager import ManagerError, ManagerUnavailableError
 
-Record: TypeAlias = dict[str, Any]
+Body: TypeAlias = dict[str, Any]
+"""The fields to write to a record. Users can configure any field, so they have no fixed type."""
 Filters: TypeAlias = Mapping[str, str | int | Sequence[str]]
 
 ADDRESSES = "ipam/ip-addresses/"
@@ -37,11 +38,47 @@ BATCH = 50
 PAUSES_S = (0.1, 0.5, 2.0)
 """Seconds to wait before each successive retry of a request."""
 DETAIL_CHARACTERS = 300
-_FIELDS = "id,address,prefix,start_address,end_address,name,slug,vrf,tenant,status,description,comments"
-_FIELDS += ",assigned_object_id,last_updated,custom_fields,is_pool,mark_utilized,mark_populated"
-"""All fields that this package reads. NetBox responds faster if the others are omitted."""
 _NOT_FIELDS = frozenset({"detail", "errors", "__all__", "non_field_errors"})
 """The keys in an error response that are not the name of a record's field."""
+
+
+class _Vrf(TypedDict):
+    name: str
+
+
+class _Tenant(TypedDict):
+    slug: str
+
+
+class _Status(TypedDict):
+    value: str
+
+
+class Record(TypedDict, total=False):
+    """The fields that this package reads from NetBox. Each kind of record has only some of them."""
+
+    id: int
+    address: str
+    prefix: str
+    start_address: str
+    end_address: str
+    name: str
+    slug: str
+    vrf: _Vrf | None
+    tenant: _Tenant | None
+    status: _Status
+    description: str
+    comments: str
+    assigned_object_id: int | None
+    last_updated: str | None
+    custom_fields: dict[str, object]
+    is_pool: bool
+    mark_utilized: bool
+    mark_populated: bool
+
+
+_FIELDS = ",".join(Record.__annotations__)
+"""The fields to request. NetBox responds faster if the others are omitted."""
 
 
 class DeniedError(ManagerError):
@@ -174,7 +211,7 @@ class NetBox:
             if not page.get("next") or not page["results"]:
                 return records
 
-    async def id_of(self, path: str, field: str, value: str) -> int:
+    async def id_of(self, path: str, field: Literal["name", "slug"], value: str) -> int:
         """
         Returns the ID of the tenant or VRF whose `field` has this value.
 
@@ -189,9 +226,9 @@ class NetBox:
                 f"NetBox has {len(records) or 'no'} {kind}{'s' * bool(records)} with the {field} {value!r}"
             )
             raise RejectedError(HTTPStatus.NOT_FOUND, f"{message}. {advice}")
-        return int(records[0]["id"])
+        return records[0]["id"]
 
-    async def update_if_unchanged(self, path: str, record: Record, changes: Record) -> bool:
+    async def update_if_unchanged(self, path: str, record: Record, changes: Body) -> bool:
         """Updates a record unless it was changed or deleted since it was read. Returns whether it did."""
         record_path = f"{path}{record['id']}/"
         try:
@@ -203,7 +240,7 @@ class NetBox:
             else:
                 # Older releases send no ETag. However, NetBox applies filters to single records too, and for
                 # addresses it does so while holding its lock.
-                conditions = {
+                conditions: Filters = {
                     "status": record["status"]["value"],
                     "last_updated": record["last_updated"] or (),
                 }
@@ -295,7 +332,7 @@ class NetBox:
         raise RejectedError(status, message)
 
 
-def missing_fields_update(record: Record, custom_fields: Mapping[str, Any]) -> Record:
+def missing_fields_update(record: Record, custom_fields: Mapping[str, Any]) -> Body:
     """
     Returns the update that fills in those of the given custom fields that are empty in a record.
 
@@ -309,7 +346,7 @@ def missing_fields_update(record: Record, custom_fields: Mapping[str, Any]) -> R
     return {"custom_fields": missing} if missing else {}
 
 
-def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Record:
+def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Body:
     """Returns the common fields for a new record: `fields`, the status `active`, and the tags by slug."""
     return {**fields, "status": "active", **({"tags": [{"slug": tag} for tag in tags]} if tags else {})}
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from ipaddress import ip_interface, ip_network
-from typing import NamedTuple, Self
+from typing import Literal, NamedTuple, Self
 
 from weaveipam.client.errors import IncompleteError
 from weaveipam.client.internal_client import InternalClient
@@ -22,7 +22,7 @@ from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.netbox.client import ADDRESSES, PREFIXES, Record
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
-FIELDS = {ADDRESSES: "address", PREFIXES: "prefix"}
+FIELDS: dict[str, Literal["address", "prefix"]] = {ADDRESSES: "address", PREFIXES: "prefix"}
 """Maps the API path of each kind of record to its address field, which is also the name of a query filter."""
 _DUMMY_ADDRESSES = ip_network("100::/63")
 """The range of weaveipam's internal bookkeeping allocations, whose dummy addresses belong to no host."""

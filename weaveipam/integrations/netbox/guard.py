@@ -19,8 +19,8 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ring.address import Family, Range, format_range, meeting, subtract, union
-from weaveipam.client.documents import Document
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.client.responses import Pool
 from weaveipam.config.netbox import NetBoxConfig
 from weaveipam.config.pool_definition import RangeDefinition, range_tables
 from weaveipam.integrations.netbox.blocks import addresses_of, range_of, ranges_in
@@ -60,7 +60,7 @@ class Guard:
         self._mark = Mark.of(supplier.cluster, "block")
         self._mirror_mark = Mark.of(supplier.cluster)
 
-    async def survey(self, pool: Document, undeletable: Iterable[Discrepancy]) -> Survey:
+    async def survey(self, pool: Pool, undeletable: Iterable[Discrepancy]) -> Survey:
         """
         Reads the pool's blocks from NetBox, and compares them with the pool.
 

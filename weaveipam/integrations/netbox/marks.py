@@ -48,7 +48,7 @@ class Mark:
 
     def is_on(self, record: Record) -> bool:
         """Returns whether a record has this mark."""
-        return str(record["description"]).startswith(self.text)
+        return record["description"].startswith(self.text)
 
     def describe(self, text: str) -> str:
         """Returns the mark followed by `text`, escaped and truncated so that NetBox stores it unchanged."""
@@ -66,4 +66,4 @@ def has_any_mark(record: Record) -> bool:
 
 def vrf_of(record: Record) -> str:
     """Returns the name of a record's VRF, or "" for the global table."""
-    return str(record["vrf"]["name"]) if record["vrf"] else ""
+    return record["vrf"]["name"] if record["vrf"] else ""

@@ -17,7 +17,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Literal
 
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
@@ -27,6 +27,7 @@ from weaveipam.integrations.netbox.client import (
     BATCH,
     TENANTS,
     VRFS,
+    Body,
     DeniedError,
     NetBox,
     Record,
@@ -207,7 +208,7 @@ class Mirror:
 
     async def _write(self, batch: Sequence[RecordLocation], records: Mapping[int, Record]) -> None:
         """Deletes, updates and creates the records of one batch. `records` are its current records, by ID."""
-        requests: dict[str, list[tuple[RecordLocation, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
+        requests: dict[str, list[tuple[RecordLocation, Body]]] = {"DELETE": [], "PATCH": [], "POST": []}
         for location in batch:
             desired, stored = self._desired.get(location), self._stored.get(location, {})
             current = self._current_id(location)
@@ -233,7 +234,7 @@ class Mirror:
         if sum(difference.kind != "unrecorded" for difference in refused) == BATCH:
             raise RejectedError(HTTPStatus.BAD_REQUEST, refused[0].detail)
 
-    async def _create(self, items: Sequence[tuple[RecordLocation, Record]]) -> None:
+    async def _create(self, items: Sequence[tuple[RecordLocation, Body]]) -> None:
         """Creates records, through staging addresses for those that lie inside a populated range."""
         path, vrf, _ = items[0][0]
         populated: set[str] = set()
@@ -245,7 +246,7 @@ class Mirror:
         if staged := [item for item in items if item[0].address in populated]:
             await self._send("POST", staged, staged=True)
 
-    async def _create_staged(self, bodies: Sequence[Record]) -> list[Record]:
+    async def _create_staged(self, bodies: Sequence[Body]) -> list[Record]:
         if self._staging_problem:
             raise StagingError(HTTPStatus.BAD_REQUEST, self._staging_problem)
         try:
@@ -255,7 +256,7 @@ class Mirror:
             raise
 
     async def _send(
-        self, method: str, items: Sequence[tuple[RecordLocation, Record]], *, staged: bool = False
+        self, method: str, items: Sequence[tuple[RecordLocation, Body]], *, staged: bool = False
     ) -> None:
         """Sends a bulk write. It is atomic, so a rejected one is bisected to isolate the bad records."""
         path, vrf, _ = items[0][0]
@@ -291,7 +292,7 @@ class Mirror:
                 del self._stored[location]
 
     def _block(
-        self, items: Sequence[tuple[RecordLocation, Record]], error: RejectedError, kind: str = "refused"
+        self, items: Sequence[tuple[RecordLocation, Body]], error: RejectedError, kind: str = "refused"
     ) -> None:
         for location, _ in items:
             self._blocked[location] = Discrepancy(kind, location.address, location.vrf, str(error))
@@ -299,9 +300,12 @@ class Mirror:
     def _extra_fields(self, kind: str) -> Mapping[str, Any]:
         return self._config.address_fields if kind == ADDRESSES else self._config.prefix_fields
 
-    async def _new_record_fields(self, kind: str, vrf: str) -> Record:
+    async def _new_record_fields(self, kind: str, vrf: str) -> Body:
         fields = new_fields(self._extra_fields(kind), self._config.tags)
-        named = (("vrf", VRFS, "name", vrf), ("tenant", TENANTS, "slug", self._config.tenant))
+        named: tuple[tuple[str, str, Literal["name", "slug"], str | None], ...] = (
+            ("vrf", VRFS, "name", vrf),
+            ("tenant", TENANTS, "slug", self._config.tenant),
+        )
         for field, path, key, value in named:
             if value:
                 if (path, value) not in self._ids:

@@ -27,6 +27,7 @@ from weaveipam.integrations.netbox.client import (
     RANGES,
     TENANTS,
     VRFS,
+    Body,
     NetBox,
     Record,
     RejectedError,
@@ -186,12 +187,12 @@ class Protection:
         await self._netbox.request("POST", RANGES, body=body)
 
     async def _mark_populated(self, record: Record, hidden: Sequence[Range]) -> None:
-        body: Record = {"mark_populated": True}
+        body: Body = {"mark_populated": True}
         if note := self._format_hidden(meeting(hidden, self._extent(record))):
             body["comments"] = f"{record['comments']}\n\n{note}"
         await self._netbox.request("PATCH", f"{RANGES}{record['id']}/", body=body)
 
-    async def _new_record_fields(self, vrf: str, text: str) -> Record:
+    async def _new_record_fields(self, vrf: str, text: str) -> Body:
         fields = new_fields({"description": self._mark.describe(text)}, self._config.tags)
         if vrf:
             fields["vrf"] = await self._netbox.id_of(VRFS, "name", vrf)

@@ -34,6 +34,7 @@ from weaveipam.integrations.address_manager import (
 )
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
+    Body,
     Filters,
     NetBox,
     Record,
@@ -268,7 +269,7 @@ class ReservedAddresses(ExternalIpam):
             }
         return await self._change(record, changes)
 
-    async def _change(self, record: Record, changes: Record) -> bool:
+    async def _change(self, record: Record, changes: Body) -> bool:
         missing = missing_fields_update(record, self._custom_fields)
         return await self._netbox.update_if_unchanged(ADDRESSES, record, changes | missing)
 
@@ -284,7 +285,7 @@ class ReservedAddresses(ExternalIpam):
         A free record can still have a mark and a note, if a user has freed it by changing only its status. In
         that case, the original description is in the note.
         """
-        return _parse_note(record).description if has_any_mark(record) else str(record["description"])
+        return _parse_note(record).description if has_any_mark(record) else record["description"]
 
     async def _records_of(self, service: str) -> list[Record]:
         records = await self._records(self._mark.filters, "active")
@@ -296,7 +297,8 @@ class ReservedAddresses(ExternalIpam):
 
     async def _records(self, filters: Filters, *statuses: str) -> list[Record]:
         def keep(record: Record) -> bool:
-            return (record["tenant"] or {}).get("slug") == self._tenant and _status(record) in statuses
+            tenant = record["tenant"]
+            return tenant is not None and tenant["slug"] == self._tenant and _status(record) in statuses
 
         try:
             query = {**filters, "tenant": self._tenant, "status": statuses}
@@ -329,7 +331,7 @@ def _may_belong_to_purelb(record: Record) -> bool:
 
 
 def _status(record: Record) -> str:
-    return str(record["status"]["value"])
+    return record["status"]["value"]
 
 
 def _address_of(record: Record) -> str:

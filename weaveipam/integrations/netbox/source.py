@@ -26,6 +26,7 @@ from weaveipam.client.errors import NoSuchPoolError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import ClusterPool, Pool
 from weaveipam.config.netbox import NetBoxConfig, Source
+from weaveipam.config.pool_definition import RangeDefinition
 from weaveipam.integrations.address_manager import FullError, ManagerError
 from weaveipam.integrations.netbox import blocks
 from weaveipam.integrations.netbox.client import (
@@ -200,7 +201,7 @@ class BlockSupplier:
 
     async def _missing_entries(
         self, block_records: list[Record], pools: PoolSnapshot, *, protect: bool
-    ) -> list[Record]:
+    ) -> list[RangeDefinition]:
         """
         Returns entries for the pool's `ranges`, covering the parts of these blocks that are in no pool.
 
@@ -217,7 +218,9 @@ class BlockSupplier:
             entries += self._entries(pieces, contents, pool)
         return entries
 
-    def _entries(self, pieces: tuple[Range, ...], contents: BlockContents, pool: Pool | None) -> list[Record]:
+    def _entries(
+        self, pieces: tuple[Range, ...], contents: BlockContents, pool: Pool | None
+    ) -> list[RangeDefinition]:
         return [
             entry
             for piece in pieces
@@ -322,10 +325,11 @@ class BlockSupplier:
                 f"prefix {self.source.prefix} has no free /{self.source.block} for pool {self.source.pool}. "
                 "Add another source, or set smaller blocks"
             ) from None
-        self._unconfirmed_block = dict(response.body)
-        return self._unconfirmed_block
+        block: Record = response.body
+        self._unconfirmed_block = block
+        return block
 
-    async def _add(self, entries: list[Record]) -> None:
+    async def _add(self, entries: list[RangeDefinition]) -> None:
         # Reread the pool, because NetBox may have been slow, and a user may have changed the ranges since.
         source = self.source
         try:

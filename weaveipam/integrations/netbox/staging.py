@@ -18,7 +18,15 @@ from ipaddress import ip_interface, ip_network
 
 from ring.address import parse_range
 from weaveipam.integrations.netbox.blocks import addresses_of
-from weaveipam.integrations.netbox.client import ADDRESSES, RANGES, DeniedError, NetBox, Record, RejectedError
+from weaveipam.integrations.netbox.client import (
+    ADDRESSES,
+    RANGES,
+    Body,
+    DeniedError,
+    NetBox,
+    Record,
+    RejectedError,
+)
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 
 STAGING = ip_network("100::/64")
@@ -45,7 +53,7 @@ async def find_populated(netbox: NetBox, mark: Mark, vrf: str, addresses: Sequen
     return inside
 
 
-async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record]:
+async def create_staged(netbox: NetBox, bodies: Sequence[Body]) -> list[Record]:
     """
     Creates IP address records through staging addresses, and returns the final records.
 

@@ -25,7 +25,8 @@ def advice(plan: RemovalPlan, *, electors: str = "a#1 b#1 c#1", removed: str = "
 
     lists = {"electors": rows(electors.split()), "removed": rows(removed.split()), "fenced": []}
     members = [MemberInfo(name, "1", "alive") for name in "ac"]
-    return Advice(plan, members, {"needs_survivors": False, "awaited": [], **lists, **view}, "kube-system")
+    roll_call: Any = {"needs_survivors": False, "awaited": [], **lists, **view}
+    return Advice(plan, members, roll_call, "kube-system")
 
 
 B_AWAY = RemovalPlan(

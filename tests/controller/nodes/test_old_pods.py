@@ -9,7 +9,7 @@ import pytest
 from weaveipam.controller.nodes.old_pods import pods_of
 from weaveipam.kube.pod_addresses import NETWORK_STATUS
 
-RUNS = [
+RUNS: list[Any] = [
     {"range": "10.32.0.0/25", "owner": "a", "owner_incarnation": "01"},
     {"range": "10.32.0.128-10.32.0.200", "owner": "a", "owner_incarnation": "02"},
     {"range": "fd00::/120", "owner": "a", "owner_incarnation": "01"},

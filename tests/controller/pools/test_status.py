@@ -7,7 +7,7 @@ from typing import Any
 from weaveipam.controller.pools.status import counts_of, describe_usage, short_ranges
 
 
-def row(family: int, size: int, **used: int) -> dict[str, Any]:
+def row(family: int, size: int, **used: int) -> Any:
     """A pool in one family, as the HTTP API counts it."""
     nodes = [{"name": name, "used": count} for name, count in used.items()]
     total = sum(used.values())
@@ -28,7 +28,7 @@ def test_a_partial_count_is_marked() -> None:
     """A partial count is marked, so a pool whose daemons do not respond never looks unused."""
     rows = [row(4, 254, n1=0), row(6, 254, n1=2)]
 
-    assert "?,2+" == counts_of([{**counts, "is_partial": True} for counts in rows])["used"]
+    assert "?,2+" == counts_of([counts | {"is_partial": True} for counts in rows])["used"]
 
 
 def test_addresses_in_use_are_counted_by_node() -> None:

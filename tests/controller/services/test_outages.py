@@ -29,7 +29,7 @@ ADDRESS = "172.30.0.200"
 SAID = {"type": NOT_ANNOUNCED, "reason": "NoNode", "message": "as before"}
 
 
-def answer(reason: str) -> list[dict[str, Any]]:
+def answer(reason: str) -> list[Any]:
     """The daemon's entries."""
     return [{"address": ADDRESS, "services": ["default/web"], "reason": reason, "why": "the link is down"}]
 

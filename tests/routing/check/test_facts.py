@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
 from ipaddress import ip_address
+from typing import Any
 
 import pytest
 
@@ -29,28 +30,27 @@ pytestmark = [
     pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}"),
 ]
 
-VIEW = read(
-    {
-        "version": "1",
-        "name": "a",
-        "state": "ready",
-        "ready": True,
-        "known": True,
-        "unrouted": {},
-        "pools": [
-            {
-                "name": "pods",
-                "ranges": [{"range": "10.32.0.0/16"}, {"range": "fd00:32::/64"}],
-                "reserve": ["10.32.2.224/27"],
-            }
-        ],
-        "members": [
-            {"name": "a", "host": "172.30.0.1", "owned": ["10.32.0.0/24"], "lent": ["10.32.1.7"]},
-            {"name": "b", "host": "172.30.0.2", "owned": ["10.32.1.0/24"], "lent": []},
-            {"name": "c", "host": "172.30.1.1", "owned": ["10.32.2.0/24", "fd00:32::/96"], "lent": []},
-        ],
-    }
-)
+RESPONSE: Any = {
+    "version": "1",
+    "name": "a",
+    "state": "ready",
+    "ready": True,
+    "known": True,
+    "unrouted": {},
+    "pools": [
+        {
+            "name": "pods",
+            "ranges": [{"range": "10.32.0.0/16"}, {"range": "fd00:32::/64"}],
+            "reserve": ["10.32.2.224/27"],
+        }
+    ],
+    "members": [
+        {"name": "a", "host": "172.30.0.1", "owned": ["10.32.0.0/24"], "lent": ["10.32.1.7"]},
+        {"name": "b", "host": "172.30.0.2", "owned": ["10.32.1.0/24"], "lent": []},
+        {"name": "c", "host": "172.30.1.1", "owned": ["10.32.2.0/24", "fd00:32::/96"], "lent": []},
+    ],
+}
+VIEW = read(RESPONSE)
 HEALTHY = """
     ip link add weaveipam0 mtu 1450 up type vxlan id 87 dstport 6785
     sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.rp_filter=2 net.ipv4.conf.eth0.rp_filter=1

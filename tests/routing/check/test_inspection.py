@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ipaddress import ip_network
+from typing import Any
 
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.check.inspection import AppliedRouting, is_relevant
@@ -11,8 +12,8 @@ from weaveipam.routing.pods.owners import read
 
 def test_a_missing_pool_is_no_finding_beside_all_pools() -> None:
     """With `*` and routes, only a pool that exists and has no routes is a finding."""
-    state = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
-    view = read({**state, "pools": [], "members": [], "unrouted": {"pods": "", "q": ""}, "missing": ["pods"]})
+    state: Any = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
+    view = read(state | {"pools": [], "members": [], "unrouted": {"pods": "", "q": ""}, "missing": ["pods"]})
     routed = AppliedRouting(view, [ip_network("10.0.0.0/24")], 1500)
     pods, other = (Report.error("pool-not-routed", pool=pool, why="") for pool in view.unrouted)
 

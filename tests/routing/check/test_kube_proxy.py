@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 from ipaddress import ip_network
+from typing import Any
 
 import pytest
 
@@ -106,8 +107,8 @@ def test_a_manual_pool_counts_only_with_a_local_pod(segments: Segments) -> None:
     Otherwise the pool may belong to a secondary network, which kube-proxy need not know.
     """
     pool = {"name": "static", "manual": True, "ranges": [{"range": "10.32.0.0/13"}]}
-    state = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
-    view = read({**state, "unrouted": {}, "pools": [pool], "members": []})
+    state: Any = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
+    view = read(state | {"unrouted": {}, "pools": [pool], "members": []})
     node = segments.add("a", 0, 1)
 
     assert PODS[1:] == within(node, lambda: pod_prefixes(view, PODS))

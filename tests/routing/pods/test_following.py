@@ -82,13 +82,15 @@ class Cluster:
     def whole_view(self) -> View:
         """The view of a daemon and a routes process that have both just started."""
         document: Any = response_document(self._respond(Routing(ME, self.hosts.get)))
-        return read({**document, "version": ""})
+        return read(document | {"version": ""})
 
     def poll(self) -> Changed:
         """Updates `view` as the long poll does, and returns the changed ranges."""
         before, self._response = self._response, self._respond(self._routing)
         removed, added = member_changes(before, self._response)
-        self.view, changed = apply_changes(self.view, {"removed": removed, "added": added})
+        self.view, changed = apply_changes(
+            self.view, {"last": "", "view": None, "removed": removed, "added": added}
+        )
         return changed
 
     def transfer(self, offset: int, size: int, receiver: str, family: Family = Family.V4) -> None:

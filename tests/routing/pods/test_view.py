@@ -65,7 +65,7 @@ def test_hosts_that_are_names_have_to_be_resolved(document: Any) -> None:
 @pytest.mark.parametrize("field", ["version", "members", "pools", "known"])
 def test_an_answer_of_another_kind_is_refused(document: Any, field: str) -> None:
     """Missing fields and wrong types are errors, so that no route is deleted because of them."""
-    with pytest.raises(ValueError, match="cannot read the daemon's response"):
-        read({**document, field: 7} if field in {"members", "pools"} else {"name": "a"})
-    with pytest.raises(ValueError, match="cannot read the daemon's response"):
-        read([])
+    invalid: list[Any] = [{**document, field: 7} if field in {"members", "pools"} else {"name": "a"}, []]
+    for response in invalid:
+        with pytest.raises(ValueError, match="cannot read the daemon's response"):
+            read(response)

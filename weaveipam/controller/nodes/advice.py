@@ -13,10 +13,10 @@ A daemon's *identity* has the form `NAME#INCARNATION`, and its *binding* records
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Any
 
+from weaveipam.client.responses import Identity, RollCall
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.removal import (
     MemberInfo,
@@ -34,7 +34,7 @@ NAMED_MAX = 5
 """The maximum number of nodes or pods in a suggested command, and of node events in the status ConfigMap."""
 
 
-def identities(rows: Collection[Mapping[str, Any]]) -> list[str]:
+def identities(rows: Collection[Identity]) -> list[str]:
     """Converts a list of members from the HTTP API into identities of the form `NAME#INCARNATION`."""
     return [f"{row['name']}#{row['incarnation']}" for row in rows]
 
@@ -45,7 +45,7 @@ class Advice:
 
     plan: RemovalPlan
     members: Collection[MemberInfo]
-    view: Mapping[str, Any]
+    view: RollCall
     """The daemon's latest report on the electors and on the progress of removals (a `RollCall`)."""
     namespace: str
     """The namespace of the weaveipam DaemonSet."""

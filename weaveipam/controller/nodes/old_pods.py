@@ -8,15 +8,15 @@ controller therefore first checks the pod addresses in the API server.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Collection
 
 from ring.address import parse_range
+from weaveipam.client.responses import Run
 from weaveipam.kube.client import Object
 from weaveipam.kube.pod_addresses import addresses_of
 
 
-def pods_of(identity: str, pods: Collection[Object], ring: Collection[Mapping[str, Any]]) -> list[str]:
+def pods_of(identity: str, pods: Collection[Object], ring: Collection[Run]) -> list[str]:
     """
     Returns the pods that use an address which an identity owns in any network, as sorted `NAMESPACE/NAME`.
 

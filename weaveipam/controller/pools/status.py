@@ -2,20 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Literal, NotRequired
 
+from weaveipam.client.responses import ClusterPool
 from weaveipam.core.protocol.wording import listed, short_count
 
-COUNTS = ("size", "used", "free", "cooling", "unreachable")
+COUNTS: tuple[Literal["size", "used", "free", "cooling", "unreachable"], ...] = (
+    "size",
+    "used",
+    "free",
+    "cooling",
+    "unreachable",
+)
 """The counts that the status reports exactly, for each IP family."""
-ABBREVIATED_COUNTS = ("size", "free")
+ABBREVIATED_COUNTS: tuple[Literal["size", "free"], ...] = ("size", "free")
 """The counts that the status also reports in abbreviated form, in addition to `used`."""
 RANGES_SHOWN = 2
 """The number of ranges that `short_ranges` lists."""
 
 
-def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+class UsageRow(ClusterPool):
+    """A pool's cluster-wide usage in one address family."""
+
+    is_partial: NotRequired[bool]
+    """Whether unreachable daemons may be using more addresses."""
+
+
+def counts_of(rows: Sequence[UsageRow]) -> dict[str, Any]:
     """
     Returns the status fields with a pool's usage counts.
 
@@ -23,7 +37,7 @@ def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
         rows: The pool's cluster-wide usage from the HTTP API, with one row for each address family. If there
             are no rows, the result is empty.
     """
-    rows = sorted(rows, key=lambda row: int(row["family"]))
+    rows = sorted(rows, key=lambda row: row["family"])
     status: dict[str, Any] = {
         name: ",".join(short_count(row[name]) for row in rows) for name in ABBREVIATED_COUNTS if rows
     }
@@ -36,7 +50,7 @@ def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     return status
 
 
-def _format_used(row: Mapping[str, Any]) -> str:
+def _format_used(row: UsageRow) -> str:
     """Formats the number of used addresses, and marks it if unreachable daemons may be using more."""
     if not row.get("is_partial"):
         return short_count(row["used"])
@@ -49,7 +63,7 @@ def short_ranges(ranges: Sequence[str]) -> str:
     return ",".join(ranges[:RANGES_SHOWN]) + (f",+{more}" if more > 0 else "")
 
 
-def describe_usage(rows: Sequence[Mapping[str, Any]]) -> str:
+def describe_usage(rows: Sequence[ClusterPool]) -> str:
     """Describes how many addresses of a pool are in use on which nodes. Returns "" if none are in use."""
     used: dict[str, int] = {}
     for row in rows:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from weaveipam.client.documents import Document
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pool_cache import user_of
+from weaveipam.controller.pools.status import UsageRow
 
 
 class PoolCounts:
@@ -18,7 +18,7 @@ class PoolCounts:
     """
 
     def __init__(self, daemon: InternalClient, changed: Callable[[Collection[str]], None]) -> None:
-        self.rows: dict[str, list[Document]] = {}
+        self.rows: dict[str, list[UsageRow]] = {}
         """
         The usage rows from the HTTP API by pool name, with one row for each address family.
 
@@ -30,7 +30,7 @@ class PoolCounts:
 
     async def refresh(self) -> None:
         """Fetches the current counts."""
-        rows: dict[str, list[Document]] = {}
+        rows: dict[str, list[UsageRow]] = {}
         document = await self._daemon.usage_document()
         for row in document["pools"]:
             # Unreachable addresses alone prove nothing, because addresses are also briefly unreachable during

@@ -7,9 +7,9 @@ group or pool becomes a *source* of addresses in the `Catalog`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
-from typing import Any
+from collections.abc import Collection, Iterable
 
+from weaveipam.client.responses import Member
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.services import topics
@@ -87,7 +87,7 @@ class Inventory:
         self.state.unavailable = self._allocator.unavailable
         return self.state
 
-    def note_members(self, members: Iterable[Mapping[str, Any]]) -> None:
+    def note_members(self, members: Iterable[Member]) -> None:
         """
         Updates the table's node addresses from all Nodes and from the daemons' member list.
 

@@ -12,14 +12,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from weaveipam.client.documents import OUTAGE_S, is_outage
+from weaveipam.client.responses import Announcement
 from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, condition_of
-
-Entry = Mapping[str, Any]
-"""One item of `addresses` in the daemon's list of announcements."""
 
 
 class Outages:
@@ -28,7 +26,7 @@ class Outages:
     def __init__(self, changed: Callable[[Key], None]) -> None:
         """`changed` is called with each Service whose condition may need an update."""
         self._changed = changed
-        self._entries: dict[str, Entry] | None = None
+        self._entries: dict[str, Announcement] | None = None
         """The entry of each unannounced address, or None if the daemon has not responded yet."""
         self._since: dict[str, float] = {}
         """The time at which each unannounced address was first reported."""
@@ -37,7 +35,7 @@ class Outages:
         self._marked: set[Key] = set()
         """The Services that have the `NotAnnounced` condition."""
 
-    def note(self, entries: Sequence[Entry] | None, now: float) -> None:
+    def note(self, entries: Sequence[Announcement] | None, now: float) -> None:
         """Records the daemon's announcements. If they are unknown (None), all conditions stay unchanged."""
         if entries is None:
             self._since = {address: at for address, at in self._since.items() if address in self._lasting}
@@ -79,10 +77,10 @@ class Outages:
         return Event(entries[0]["reason"], "; ".join(map(_describe, entries)))
 
     @staticmethod
-    def _entries_for(plan: ServicePlan, entries: Mapping[str, Entry]) -> Iterator[Entry]:
+    def _entries_for(plan: ServicePlan, entries: Mapping[str, Announcement]) -> Iterator[Announcement]:
         return (entries[ip.address] for ip in plan.addresses if ip.address in entries)
 
 
-def _describe(entry: Entry) -> str:
+def _describe(entry: Announcement) -> str:
     verb = "can serve" if entry["reason"] == "NoFitNode" else "announces"
     return f"no node {verb} {entry['address']}: {entry['why']}"

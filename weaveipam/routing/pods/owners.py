@@ -17,7 +17,7 @@ from dataclasses import replace
 from ipaddress import ip_address
 from operator import attrgetter
 from types import MappingProxyType
-from typing import Any
+from typing import TYPE_CHECKING, Literal
 
 from ring.address import Family, Range, blocks
 from weaveipam.client.errors import DaemonError
@@ -26,6 +26,9 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.model import Address, MemberRange, Prefix, RoutedPool, View
 from weaveipam.routing.pods.prefixes import prefix_of
 from weaveipam.system.log import PlainLog
+
+if TYPE_CHECKING:  # not imported at run time, so that the process starts faster
+    from weaveipam.client import responses
 
 GOSSIP_PORT = 6783
 """The daemon's default gossip port."""
@@ -152,25 +155,27 @@ class OwnersWatch:
         with _parsing():
             self._position = changes["last"]
             document = changes["view"]
-            if document is None and latest is not None:
+            if document is None:
+                if latest is None:
+                    raise ValueError("the first response has no view")
                 self._resolve_hosts(changes["added"])
                 return apply_changes(latest, changes, self._resolved)
         return self._read(document), None
 
-    def _read(self, document: Any) -> View:
+    def _read(self, document: responses.RoutingView) -> View:
         self._refresh_at = time.monotonic() + REFRESH_S
         with _parsing():
             self._resolve_hosts(document["members"])
         return read(document, self._resolved)
 
-    def _resolve_hosts(self, members: Iterable[Any]) -> None:
+    def _resolve_hosts(self, members: Iterable[responses.MemberAddresses]) -> None:
         if hostnames := names(members):
             # The daemon does not notice when a hostname gets another address.
             self._refresh_at = min(self._refresh_at, time.monotonic() + WAIT_S)
             resolve(hostnames, self._resolved, _RESOLVE_S)
 
 
-def gossip_ports(document: Any) -> frozenset[int]:
+def gossip_ports(document: responses.Configuration) -> frozenset[int]:
     """Returns the gossip ports in the daemon's configuration document."""
     endpoints = (document["options"][key]["value"] for key in ("bind", "advertise"))
     return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
@@ -211,7 +216,7 @@ def _resolve(host: str) -> Address | None:
 NOTHING_RESOLVED: Mapping[str, Address | None] = MappingProxyType({})
 
 
-def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED) -> View:
+def read(document: responses.RoutingView, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED) -> View:
     """
     Converts the daemon's response to a `View`.
 
@@ -227,7 +232,7 @@ def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVE
 
 
 def apply_changes(
-    view: View, changes: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED
+    view: View, changes: responses.RoutingChanges, resolved: Mapping[str, Address | None] = NOTHING_RESOLVED
 ) -> tuple[View, set[MemberRange]]:
     """
     Returns the view after a response of `/v1/routes/changes`, and the ranges whose routes may have changed.
@@ -245,7 +250,7 @@ def apply_changes(
             del nodes[name]
     changed: set[MemberRange] = set()
 
-    def updated(pieces: tuple[MemberRange, ...], field: str) -> tuple[MemberRange, ...]:
+    def updated(pieces: tuple[MemberRange, ...], field: Literal["owned", "lent"]) -> tuple[MemberRange, ...]:
         old, new = ({*_parse_member_ranges(members, field)} for members in (removed, added))
         changed.update(
             old ^ new, (piece for piece in old & new if before[piece.member] != after[piece.member])
@@ -270,13 +275,13 @@ def _parsing() -> Iterator[None]:
         raise ValueError(f"cannot read the daemon's response: {type(error).__name__}: {error}") from None
 
 
-def names(members: Iterable[Any]) -> frozenset[str]:
+def names(members: Iterable[responses.MemberAddresses]) -> frozenset[str]:
     """Returns the members' hosts that are hostnames rather than IP addresses, and so need resolving."""
     hosts = (member["host"] for member in members)
     return frozenset(host for host in hosts if host is not None and _parse_address(host) is None)
 
 
-def _parse_view(document: Any, resolved: Mapping[str, Address | None]) -> View:
+def _parse_view(document: responses.RoutingView, resolved: Mapping[str, Address | None]) -> View:
     members = document["members"]
     return View(
         version=document["version"],
@@ -294,7 +299,7 @@ def _parse_view(document: Any, resolved: Mapping[str, Address | None]) -> View:
     )
 
 
-def _parse_pool(document: Any) -> RoutedPool:
+def _parse_pool(document: responses.RoutedPool) -> RoutedPool:
     return RoutedPool(
         document["name"],
         _parse_prefixes(part["range"] for part in document["ranges"]),
@@ -309,7 +314,9 @@ def _parse_prefixes(texts: Iterable[str]) -> tuple[Prefix, ...]:
     return tuple(prefix_of(family, block) for family, addresses in ranges for block in blocks(addresses))
 
 
-def _parse_member_ranges(members: Iterable[Any], field: str) -> tuple[MemberRange, ...]:
+def _parse_member_ranges(
+    members: Iterable[responses.MemberAddresses], field: Literal["owned", "lent"]
+) -> tuple[MemberRange, ...]:
     found = [MemberRange(*_parse_range(text), member["name"]) for member in members for text in member[field]]
     return tuple(sorted(found, key=_ORDER))
 

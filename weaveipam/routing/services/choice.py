@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from ipaddress import ip_address
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from weaveipam.routing.model import Address, Port
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.messages import Mode
 from weaveipam.routing.services.node_probe import Target
+
+if TYPE_CHECKING:  # not imported at run time, so that the process starts faster
+    from weaveipam.client import responses
 
 
 class Choice(NamedTuple):
@@ -67,7 +70,7 @@ class Response(NamedTuple):
     checks_proxy_rules: bool = False
 
 
-def parse_response(document: Any) -> Response:
+def parse_response(document: responses.Announcements) -> Response:
     """Converts the JSON form of a response."""
     return Response(
         document["version"],
@@ -81,12 +84,15 @@ def parse_response(document: Any) -> Response:
     )
 
 
-def _parse_target(entry: Any) -> Target:
+def _parse_target(entry: responses.WatchedLink) -> Target:
     return Target(
         address=ip_address(entry["address"]),
         source=ip_address(entry["source"]),
         is_fast=entry.get("is_fast", False),
-        **{field: entry[field] for field in ("node", "hardware", "device", "is_needed")},
+        node=entry["node"],
+        hardware=entry["hardware"],
+        device=entry["device"],
+        is_needed=entry["is_needed"],
     )
 
 
@@ -95,13 +101,13 @@ def _parse_port(text: str) -> Port:
     return Port(protocol.lower(), int(number))
 
 
-def _parse_choice(entry: Any, own_name: str) -> Choice:
+def _parse_choice(entry: responses.Announcement, own_name: str) -> Choice:
     ports = entry["ports"]
     return Choice(
         ports=None if ports is None else frozenset(map(_parse_port, ports)),
         address=ip_address(entry["address"]),
         services=" ".join(entry["services"]),
-        mode=entry["mode"],
+        mode=cast("Mode", entry["mode"]),
         other_devices=tuple(entry.get("other_devices", ())),
         device=entry["device"] if entry["chosen"] == own_name and entry["reason"] != "NoNode" else None,
         previous=ip_address(entry["previous"]) if entry["previous"] else None,
@@ -109,5 +115,10 @@ def _parse_choice(entry: Any, own_name: str) -> Choice:
         is_fast=entry.get("is_fast", False),
         has_second_node=bool(entry.get("second")),
         rechecks=entry.get("rechecks", False),
-        **{field: entry[field] for field in ("here", "node", "why", "length", "skips_dad", "reason")},
+        here=entry["here"],
+        node=entry["node"],
+        why=entry["why"],
+        length=entry["length"],
+        skips_dad=entry["skips_dad"],
+        reason=entry["reason"],
     )

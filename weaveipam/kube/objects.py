@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from weaveipam.kube.client import Client, ForbiddenError, Kind, NotFoundError, Object, Reader
 
@@ -27,19 +27,32 @@ class Condition(NamedTuple):
     message: str
 
 
+class StatusCondition(TypedDict, total=False):
+    """An entry of an object's `status.conditions`."""
+
+    type: str
+    status: str
+    reason: str
+    message: str
+    observedGeneration: int
+    lastTransitionTime: str
+    severity: str
+    """Only Cluster API has this field."""
+
+
 def only_identity(item: Object) -> Object:
     """Returns an object stripped down to its namespace, name, UID, resource version and timestamps."""
     metadata = item["metadata"]
     return {"metadata": {key: metadata[key] for key in _IDENTITY if key in metadata}}
 
 
-def condition_of(item: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+def condition_of(item: Object, name: str) -> StatusCondition:
     """Returns the object's condition of type `name`, or an empty mapping if it has none."""
     conditions = (item.get("status") or {}).get("conditions") or ()
-    return next((condition for condition in conditions if condition["type"] == name), {})
+    return next((condition for condition in conditions if condition["type"] == name), StatusCondition())
 
 
-def why_not_ready(item: Mapping[str, Any], name: str = "Ready") -> str:
+def why_not_ready(item: Object, name: str = "Ready") -> str:
     """Returns `REASON: MESSAGE` if the object's condition `name` is false, and otherwise an empty string."""
     condition = condition_of(item, name)
     if condition.get("status") != "False":
@@ -47,14 +60,14 @@ def why_not_ready(item: Mapping[str, Any], name: str = "Ready") -> str:
     return ": ".join(filter(None, (condition.get("reason"), condition.get("message")))) or f"{name} is False"
 
 
-def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]]:
+def with_conditions(item: Object, *conditions: Condition) -> list[StatusCondition]:
     """
     Returns an object's `status.conditions` with the given conditions added or replaced.
 
     A condition's `lastTransitionTime` changes only if its status changes.
     """
     now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    by_type = {
+    by_type: dict[str, StatusCondition] = {
         condition["type"]: condition for condition in (item.get("status") or {}).get("conditions") or ()
     }
     for condition in conditions:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import Enum, auto
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 
 from weaveipam.controller.free_list import AddressRange, Span
 from weaveipam.kube.client import Kind, Object
@@ -43,6 +43,24 @@ class PoolKey(NamedTuple):
     namespace: str
     """The namespace of the claim. It is ignored if the pool is cluster-scoped."""
     name: str
+
+
+class OwnerReference(TypedDict, total=False):
+    """An entry of an object's `metadata.ownerReferences`."""
+
+    apiVersion: str
+    kind: str
+    name: str
+    uid: str
+    controller: bool
+    blockOwnerDeletion: bool
+
+
+class PoolMetadata(TypedDict, total=False):
+    """The fields of a pool object's `metadata` that the controller sets."""
+
+    labels: dict[str, str]
+    ownerReferences: list[OwnerReference]
 
 
 class ClaimProblem(Enum):
@@ -224,7 +242,7 @@ class PoolFormat(ABC):
         """Returns the name of the Cluster that can pause this pool, or an empty string if there is none."""
         return ""
 
-    def metadata(self, item: Object, cluster: Mapping[str, Any] | None) -> dict[str, Any]:  # noqa: ARG002 - used by subclasses
+    def metadata(self, item: Object, cluster: OwnerReference | None) -> PoolMetadata:  # noqa: ARG002 - used by subclasses
         """
         Returns the labels and owner references that a pool object must have.
 
@@ -243,7 +261,7 @@ class PoolFormat(ABC):
         name = label_of(claim, CLUSTER_LABEL)
         return {CLUSTER_LABEL: name} if name else {}
 
-    def owners(self, claims: Kind, claim: Object, pool: Object) -> list[dict[str, Any]]:
+    def owners(self, claims: Kind, claim: Object, pool: Object) -> list[OwnerReference]:
         """Returns the `ownerReferences` for an address object."""
         return [
             {**owner_reference(claims, claim), "controller": True, "blockOwnerDeletion": True},
@@ -286,7 +304,7 @@ def is_moved(item: Object) -> bool:
     return MOVED in (item["metadata"].get("annotations") or {})
 
 
-def owner_reference(kind: Kind, item: Object) -> dict[str, Any]:
+def owner_reference(kind: Kind, item: Object) -> OwnerReference:
     """Returns an owner reference to an object, without the optional fields."""
     metadata = item["metadata"]
     return {

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any
+from typing import Any, TypedDict
 
 from ring.address import Family, Range, format_address, parse_address
 from weaveipam.config.range_drafts import link_of
@@ -24,8 +24,10 @@ from weaveipam.controller.machine_claims.contract import (
     ClaimFormat,
     ClaimProblem,
     Counts,
+    OwnerReference,
     PoolFormat,
     PoolKey,
+    PoolMetadata,
     PoolSettings,
     owner_reference,
 )
@@ -60,6 +62,30 @@ _MESSAGES = {
     ClaimProblem.OBJECT_REFUSED: "Failed to create associated IPAddress object",
 }
 """Metal3's own error messages, which are kept because its users' tools may search for them."""
+
+
+class _LinkSpec(TypedDict, total=False):
+    """The settings that a range inherits from its IPPool, unless it has its own."""
+
+    prefix: int
+    gateway: str
+    dnsServers: list[str]
+
+
+class _RangeSpec(_LinkSpec, total=False):
+    """An entry of an IPPool's `spec.pools`."""
+
+    start: str
+    end: str
+    subnet: str
+
+
+class _PoolSpec(_LinkSpec, total=False):
+    """The fields of an IPPool's `spec` that determine its addresses."""
+
+    pools: list[_RangeSpec]
+    preAllocations: dict[str, str]
+    allocationStrategy: str
 
 
 class Metal3Claims(ClaimFormat):
@@ -130,7 +156,7 @@ class Metal3Pool(PoolFormat):
 
         Raises ValueError if the pool has errors and no usable range.
         """
-        spec = item["spec"]
+        spec: _PoolSpec = item["spec"]
         spans, problems, notes = _parse_spans(spec)
         preallocated = dict(_parse_preallocations(spec, problems))
         for text, is_accepted in _check_preallocations(spec, spans, preallocated):
@@ -159,7 +185,7 @@ class Metal3Pool(PoolFormat):
         """Returns the name of the pool's Cluster, which is in the same namespace."""
         return str((item.get("spec") or {}).get("clusterName") or "")
 
-    def metadata(self, item: Object, cluster: Mapping[str, Any] | None) -> dict[str, Any]:
+    def metadata(self, item: Object, cluster: OwnerReference | None) -> PoolMetadata:
         """Returns the Cluster's labels and owner reference, so that `clusterctl move` also moves the pool."""
         name = self.cluster_of(item)
         if not name:
@@ -184,7 +210,7 @@ class Metal3Pool(PoolFormat):
         """Returns all labels of the claim, which its IPAddress inherits."""
         return dict(claim["metadata"].get("labels") or {})
 
-    def owners(self, claims: Kind, claim: Object, pool: Object) -> list[dict[str, Any]]:
+    def owners(self, claims: Kind, claim: Object, pool: Object) -> list[OwnerReference]:
         """Returns references to the pool and the claim. Neither is marked as the controller."""
         return [owner_reference(self.kind, pool), owner_reference(claims, claim)]
 
@@ -194,7 +220,7 @@ class _EmptyRangeError(ValueError):
 
 
 def _check_preallocations(
-    spec: Mapping[str, Any], spans: Sequence[Span], preallocated: Mapping[str, AddressRange]
+    spec: _PoolSpec, spans: Sequence[Span], preallocated: Mapping[str, AddressRange]
 ) -> Iterator[tuple[str, bool]]:
     """Yields a message for each duplicate or out-of-range preallocation, and whether Metal3 accepts it."""
     claims: dict[AddressRange, str] = {}
@@ -209,7 +235,7 @@ def _check_preallocations(
             yield f"{text} is in no range of the pool. Add a range with it", is_accepted
 
 
-def _is_accepted_by_metal3(entry: Mapping[str, Any], ip: AddressRange) -> bool:
+def _is_accepted_by_metal3(entry: _RangeSpec, ip: AddressRange) -> bool:
     """Returns whether Metal3 considers a preallocated address to be in a range, even if it is unusable."""
     if not any(entry.get(key) for key in ("start", "end", "subnet")):
         return False
@@ -230,7 +256,7 @@ def _referenced_name(item: Object, key: str) -> str:
     return str(((item.get("spec") or {}).get(key) or {}).get("name") or "")
 
 
-def _parse_preallocations(spec: Mapping[str, Any], problems: list[str]) -> Iterator[tuple[str, AddressRange]]:
+def _parse_preallocations(spec: _PoolSpec, problems: list[str]) -> Iterator[tuple[str, AddressRange]]:
     """Yields each preallocation as (claim name, address), and adds the invalid ones to `problems`."""
     for claim, text in sorted((spec.get("preAllocations") or {}).items()):
         try:
@@ -239,7 +265,7 @@ def _parse_preallocations(spec: Mapping[str, Any], problems: list[str]) -> Itera
             problems.append(f"preAllocations.{claim}: {error}")
 
 
-def _parse_spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[str]]:
+def _parse_spans(spec: _PoolSpec) -> tuple[list[Span], list[str], list[str]]:
     """Returns a pool's usable ranges, errors for its invalid ranges, and warnings for its empty ones."""
     spans: list[Span] = []
     problems: list[str] = []
@@ -263,7 +289,7 @@ def _parse_spans(spec: Mapping[str, Any]) -> tuple[list[Span], list[str], list[s
     return spans, problems, notes
 
 
-def _check_random(entry: Mapping[str, Any], addresses: Range) -> None:
+def _check_random(entry: _RangeSpec, addresses: Range) -> None:
     """Raises ValueError if Metal3 would not accept a range in a pool that allocates randomly."""
     if not entry.get("end") and not entry.get("subnet"):
         raise ValueError("end and subnet are missing. With allocationStrategy random, add one of them")
@@ -271,7 +297,7 @@ def _check_random(entry: Mapping[str, Any], addresses: Range) -> None:
         raise ValueError("the range is too large for allocationStrategy random. Use less than 2^63 addresses")
 
 
-def _parse_range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
+def _parse_range(entry: _RangeSpec, length: int) -> tuple[Family, Range]:
     """
     Returns the addresses of one range. All are assignable, even the gateway and the subnet's last address.
 
@@ -282,8 +308,8 @@ def _parse_range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
     Raises:
         ValueError: the range is invalid or empty.
     """
-    texts = {key: entry[key] for key in ("start", "end") if entry.get(key)}
-    values = {key: parse_address(text) for key, text in texts.items()}
+    texts = {"start": entry.get("start"), "end": entry.get("end")}
+    values = {key: parse_address(text) for key, text in texts.items() if text}
     if entry.get("subnet"):
         family, first, net = _parse_subnet(entry["subnet"])
     elif "start" in values:

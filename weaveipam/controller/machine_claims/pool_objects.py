@@ -13,12 +13,17 @@ which is a separate network in the daemons (see `address_spaces`).
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import DaemonAllocations
 from weaveipam.controller.machine_claims import refusals
-from weaveipam.controller.machine_claims.contract import PoolFormat, is_moved, is_paused, owner_reference
+from weaveipam.controller.machine_claims.contract import (
+    PoolFormat,
+    PoolMetadata,
+    is_moved,
+    is_paused,
+    owner_reference,
+)
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pool_cache import NOT_READY_REASON, pending_change_condition, refusal_of
@@ -94,7 +99,7 @@ class PoolReconciler:
                 if difference(metadata, {**metadata, **self._metadata(item)}):
                     self.queue.add(key)
 
-    def _metadata(self, item: Object) -> dict[str, Any]:
+    def _metadata(self, item: Object) -> PoolMetadata:
         """Returns the labels and owner references that a pool object must have."""
         key = item["metadata"].get("namespace", ""), self.form.cluster_of(item)
         if self._clusters and (cluster := self._clusters.objects.get(key)):

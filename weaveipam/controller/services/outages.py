@@ -9,7 +9,6 @@ sent to all nodes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any
 
 from weaveipam.client.documents import OUTAGE_S, is_outage
 from weaveipam.client.responses import Announcement
@@ -17,7 +16,7 @@ from weaveipam.controller.services.assignment import ServicePlan
 from weaveipam.controller.services.service import NOT_ANNOUNCED, Service
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
-from weaveipam.kube.objects import Condition, condition_of
+from weaveipam.kube.objects import Condition, StatusCondition, condition_of
 
 
 class Outages:
@@ -67,7 +66,7 @@ class Outages:
                 Event("OutageEnded", f"no longer true: {condition['message']}", is_warning=False)
             )
 
-    def _outage_event(self, plan: ServicePlan, condition: Mapping[str, Any]) -> Event | None:
+    def _outage_event(self, plan: ServicePlan, condition: StatusCondition) -> Event | None:
         """Returns the event that describes an outage of the planned addresses, or None if there is none."""
         if self._entries is None:  # an earlier leader may have written the condition
             return Event(condition["reason"], condition["message"]) if condition and plan.addresses else None

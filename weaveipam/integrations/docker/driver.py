@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
-from typing import Any, TypeAlias
+from typing import Literal, TypeAlias, TypedDict, TypeVar
 
 from weaveipam.client.async_client import AsyncClient
 from weaveipam.client.errors import InUseError, NotReadyError, RefusedError
@@ -27,8 +27,27 @@ from weaveipam.integrations.docker.reconciler import Reconciler
 from weaveipam.integrations.docker.releases import Releases
 from weaveipam.integrations.docker.subnets import Subnet, choose, default_gateway, pool_gateway, pool_names
 
-Document: TypeAlias = Mapping[str, Any]
-Method: TypeAlias = Callable[[Document], Awaitable[Document]]
+T = TypeVar("T")
+_Field: TypeAlias = Literal["V6", "Pool", "SubPool", "PoolID", "Address", "Options"]
+Call: TypeAlias = Mapping[_Field, object]
+"""The body of a call. Its values are not validated, so read them with `_field`."""
+
+
+class Reply(TypedDict, total=False):
+    """The body of a successful response. Each method returns only some of the fields."""
+
+    Implements: list[str]
+    RequiresMACAddress: bool
+    RequiresRequestReplay: bool
+    LocalDefaultAddressSpace: str
+    GlobalDefaultAddressSpace: str
+    PoolID: str
+    Pool: str
+    Address: str
+    Data: dict[str, str]
+
+
+Method: TypeAlias = Callable[[Call], Awaitable[Reply]]
 
 MAC_OPTION = "com.docker.network.endpoint.macaddress"
 NAME_OPTION = "com.docker.network.endpoint.name"
@@ -93,17 +112,17 @@ class Driver:
             "IpamDriver.ReleaseAddress": self._release_address,
         }
 
-    async def _activate(self, _call: Document) -> Document:
+    async def _activate(self, _call: Call) -> Reply:
         self._reconciler.note_restart()
         return {"Implements": ["IpamDriver"]}
 
-    async def _capabilities(self, _call: Document) -> Document:
+    async def _capabilities(self, _call: Call) -> Reply:
         return {"RequiresMACAddress": self._require_mac, "RequiresRequestReplay": False}
 
-    async def _address_spaces(self, _call: Document) -> Document:
+    async def _address_spaces(self, _call: Call) -> Reply:
         return {"LocalDefaultAddressSpace": ADDRESS_SPACE, "GlobalDefaultAddressSpace": ADDRESS_SPACE}
 
-    async def _request_pool(self, call: Document) -> Document:
+    async def _request_pool(self, call: Call) -> Reply:
         version, requested_subnet = 6 if _field(call, "V6", bool) else 4, _field(call, "Pool", str)
         options, ip_range = _options(call), _field(call, "SubPool", str)
         pool, subnet = choose(await self._client.pools(), options, version, requested_subnet, ip_range)
@@ -121,13 +140,13 @@ class Driver:
         data = {GATEWAY_TYPE: subnet.with_length(gateway)} if gateway else {}
         return {"PoolID": subnet.pool_id, "Pool": str(subnet.cidr), "Data": data}
 
-    async def _release_pool(self, call: Document) -> Document:
+    async def _release_pool(self, call: Call) -> Reply:
         pool_id = _subnet(call).pool_id
         del self._offers[pool_id]
         self._new_subnets.discard(pool_id)
         return {}
 
-    async def _request_address(self, call: Document) -> Document:
+    async def _request_address(self, call: Call) -> Reply:
         """
         Handles `RequestAddress`, for a gateway, an auxiliary address or a container.
 
@@ -293,7 +312,7 @@ class Driver:
                     ) from None
             raise
 
-    async def _release_address(self, call: Document) -> Document:
+    async def _release_address(self, call: Call) -> Reply:
         network, address = _subnet(call).network, ip_address(_field(call, "Address", str))
         self._gateways.forget(network, address)
         self._releases.add(network, address)
@@ -309,7 +328,7 @@ def _is_in_subnet(allocation: Allocation, subnet: Subnet) -> bool:
     )
 
 
-def _field(call: Document, name: str, kind: type) -> Any:
+def _field(call: Call, name: _Field, kind: type[T]) -> T:
     """
     Returns a field of a call, after checking that it has the type `kind`.
 
@@ -324,11 +343,11 @@ def _field(call: Document, name: str, kind: type) -> Any:
     return value or kind()
 
 
-def _options(call: Document) -> Mapping[str, str]:
+def _options(call: Call) -> Mapping[str, str]:
     return {name: str(value) for name, value in _field(call, "Options", dict).items()}
 
 
-def _subnet(call: Document) -> Subnet:
+def _subnet(call: Call) -> Subnet:
     pool_id = _field(call, "PoolID", str)
     try:
         return Subnet.of(pool_id)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, format_ranges, parse_range
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.core.protocol.selectors import Selector
 from weaveipam.core.protocol.values import BY_NAME_LABEL
 from weaveipam.core.protocol.wording import listed
@@ -133,7 +134,7 @@ def read_metallb(objects: Sequence[Object], *, layer2: bool = False) -> Conversi
     tables, by_pool = [], _by_pool(advertisements, pools)
     for name, item in pools.items():
         with prefix_errors(item):
-            settings = {
+            settings: PoolDefinition = {
                 **_address_settings(item),
                 **_allocation_settings(item, gaps),
                 **_announcement_settings(item, by_pool[name], gaps),
@@ -257,7 +258,7 @@ def _read_bool(spec: Object, key: str, *, default: bool) -> bool:
     return default if value is None else value
 
 
-def _address_settings(item: Object) -> dict[str, Any]:
+def _address_settings(item: Object) -> PoolDefinition:
     """Returns a pool's `ranges` and `exclude` settings. Only `avoidBuggyIPs` excludes addresses."""
     spec = mapping_field(item, "spec")
     ranges = [_parse_range(str(text)) for text in list_field(spec, "addresses")]
@@ -291,7 +292,7 @@ def _buggy_addresses(addresses: Range) -> list[Range]:
     return [overlap for zero in zeros if (overlap := addresses.meet(Range(max(zero - 1, 0), zero + 1)))]
 
 
-def _allocation_settings(item: Object, gaps: list[Gap]) -> dict[str, Any]:
+def _allocation_settings(item: Object, gaps: list[Gap]) -> PoolDefinition:
     """Returns the pool settings that determine which Services the pool serves."""
     spec, name = mapping_field(item, "spec"), name_of(item)
     allocation = mapping_field(spec, "serviceAllocation")
@@ -303,7 +304,7 @@ def _allocation_settings(item: Object, gaps: list[Gap]) -> dict[str, Any]:
     services = read_selectors(allocation, "serviceSelectors")
     namespace_selector = _merge_selectors(namespaces, name, "serviceAllocation.namespaceSelectors", gaps)
     service_selector = _merge_selectors(services, name, "serviceAllocation.serviceSelectors", gaps)
-    settings = {
+    settings: PoolDefinition = {
         "namespace_selector": namespace_selector,
         "restricted": bool(namespace_selector or service_selector),
     }
@@ -317,7 +318,7 @@ def _allocation_settings(item: Object, gaps: list[Gap]) -> dict[str, Any]:
 
 def _announcement_settings(
     item: Object, advertisements: Sequence[_Advertisement], gaps: list[Gap]
-) -> dict[str, Any]:
+) -> PoolDefinition:
     """Returns the pool settings for announcing (mode, nodes and interfaces), given its advertisements."""
     if not advertisements:
         return {"services": "none"}

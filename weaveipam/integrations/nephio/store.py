@@ -25,6 +25,7 @@ from weaveipam.client.names import ask_owner, list_named
 from weaveipam.client.responses import Pool, PoolChanges
 from weaveipam.client.results import Allocation, SilentMember
 from weaveipam.client.silent_members import advice_about
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Reason as Refusal
@@ -335,7 +336,7 @@ class PlanStore:
 
 def _pool_definition(
     instance: InstanceName, pool: str, block: Block, labels: Mapping[str, str]
-) -> dict[str, Any]:
+) -> PoolDefinition:
     return {
         "name": pool,
         "network": names.network_of(instance),

@@ -73,12 +73,10 @@ def table_of(item: Mapping[str, Any], reserved: Iterable[str] = ()) -> PoolDefin
         reserved: Additional ranges for `reserve`.
     """
     spec = dict(item.get("spec") or {})
-    ranges = [
-        *spec.pop("ranges", ()),
-        *({snake(key): value for key, value in entry.items()} for entry in spec.pop("subnets", ())),
-    ]
+    subnets = [{snake(key): value for key, value in entry.items()} for entry in spec.pop("subnets", ())]
+    ranges = [*spec.pop("ranges", ()), *subnets]
     table = {snake(key): value for key, value in spec.items()}
-    for entry in (table, *(entry for entry in ranges if isinstance(entry, dict))):
+    for entry in (table, *subnets):
         if isinstance(entry.get("gateway"), str):
             entry["gateway"] = _parse_gateways(entry["gateway"])
     for key in _COUNTS:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Literal, NotRequired
+from typing import Any, Literal, NotRequired, TypedDict
 
 from weaveipam.client.responses import ClusterPool
 from weaveipam.core.protocol.wording import listed, short_count
+from weaveipam.kube.client import Object
 
 COUNTS: tuple[Literal["size", "used", "free", "cooling", "unreachable"], ...] = (
     "size",
@@ -27,6 +28,21 @@ class UsageRow(ClusterPool):
 
     is_partial: NotRequired[bool]
     """Whether unreachable daemons may be using more addresses."""
+
+
+class SyncStatus(TypedDict, total=False):
+    """The fields of a WeavePool's `status` that the controller reads back. `sync` describes them."""
+
+    observedGeneration: int
+    cluster: str
+    reserved: list[str]
+    draining: list[str]
+
+
+def status_of(item: Object) -> SyncStatus:
+    """Returns the `status` of a WeavePool, which is empty until the controller has written it."""
+    status: SyncStatus = item.get("status") or {}
+    return status
 
 
 def counts_of(rows: Sequence[UsageRow]) -> dict[str, Any]:

@@ -49,7 +49,7 @@ from weaveipam.controller.pools.spec import (
     table_of,
     usable_in,
 )
-from weaveipam.controller.pools.status import counts_of, short_ranges
+from weaveipam.controller.pools.status import counts_of, short_ranges, status_of
 from weaveipam.controller.pools.usage import PoolCounts, users_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, DIGEST_LABEL
 from weaveipam.core.protocol.wording import listed
@@ -110,7 +110,7 @@ class PoolSync:
 
     def is_edited(self, item: Object) -> bool:
         """Returns whether a WeavePool has a spec that has not been processed yet for the current cluster."""
-        status = item.get("status") or {}
+        status = status_of(item)
         seen = (status.get("observedGeneration"), status.get("cluster"))
         return seen != (item["metadata"]["generation"], self._pools.cluster)
 
@@ -179,16 +179,14 @@ class PoolSync:
         """Sets the WeavePool's `status.draining` to the given ranges."""
         if set(_draining_ranges(item)) == set(ranges):
             return item
-        return await self._objects.write_status(
-            item, {**(item.get("status") or {}), "draining": sorted(ranges)}
-        )
+        return await self._objects.write_status(item, {**status_of(item), "draining": sorted(ranges)})
 
     async def _update_spec(self, item: Object, pool: str, table: PoolDefinition) -> Object:
         """Rewrites the WeavePool's spec to match `table`, if the pool was changed by other means."""
         # Addresses that are reserved for WeaveReservations must stay out of the spec, unless it already lists
         # them. The status alone does not identify them all, because a derived pool gains addresses together
         # with their reservations, before the status is updated.
-        recorded = (*(item.get("status") or {}).get("reserved", ()), *self._reservations.shares.get(pool, ()))
+        recorded = (*status_of(item).get("reserved", ()), *self._reservations.shares.get(pool, ()))
         still_reserved = address_set(recorded) & reserved_in(table)
         if is_same(table_of(item, texts_of(still_reserved)), parse_pool(table)):
             return item
@@ -218,7 +216,7 @@ class PoolSync:
         reserved = self._reservations.shares.get(pool, ())
         # Record both the old and the new reservations before changing the pool, so that neither is mistaken
         # for the pool's own `reserve`.
-        item = await self.note_reserved(item, (*(item.get("status") or {}).get("reserved", ()), *reserved))
+        item = await self.note_reserved(item, (*status_of(item).get("reserved", ()), *reserved))
         # If the WeavePool has not been edited, only the WeaveReservations have changed.
         is_edit = self.is_edited(item) or not was_applied(item)
         try:
@@ -295,16 +293,15 @@ class PoolSync:
         The list may be a superset, but must never miss an address. Otherwise that address would be copied
         into the spec as one of the pool's own reservations.
         """
-        status = item.get("status") or {}
+        status = status_of(item)
         if set(status.get("reserved", ())) == set(reserved):
             return item
-        status = {**status, "reserved": sorted(set(reserved))}
-        return await self._objects.write_status(item, status)
+        return await self._objects.write_status(item, {**status, "reserved": sorted(set(reserved))})
 
     async def write(self, item: Object, pool: str, condition: Condition) -> Object:
         """Updates the WeavePool's condition and usage counts, and marks its generation as observed."""
         status = {
-            **(item.get("status") or {}),
+            **status_of(item),
             "observedGeneration": item["metadata"]["generation"],
             "cluster": self._pools.cluster,
             "conditions": with_conditions(item, condition),
@@ -358,7 +355,7 @@ def _omitted_import(table: PoolDefinition, wanted: PoolDefinition) -> PoolDefini
 
 
 def _draining_ranges(item: Object) -> list[str]:
-    return list((item.get("status") or {}).get("draining") or ())
+    return list(status_of(item).get("draining") or ())
 
 
 def _revision_of(item: Object) -> tuple[str, int]:

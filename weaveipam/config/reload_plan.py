@@ -213,7 +213,7 @@ def _pool_tables(config: Config) -> dict[str, list[Mapping[str, Any]]]:
     return tables
 
 
-def _toml_value(value: Any) -> Any:
+def _toml_value(value: object) -> object:
     """Converts a value to a type that TOML can represent."""
     match value:
         case None | bool() | int() | float() | str():

@@ -33,7 +33,7 @@ def toml_text(options: Mapping[str, tuple[Any, str]], pools: Sequence[Mapping[st
     return "\n".join(lines) + (tomlkit.dumps({"pool": [_sort_keys(pool) for pool in pools]}) if pools else "")
 
 
-def _sort_keys(value: Any) -> Any:
+def _sort_keys(value: object) -> object:
     """Recursively sorts the keys of tables, but puts those in `_LEADING_KEYS` first."""
     match value:
         case dict():

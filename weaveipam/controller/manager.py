@@ -53,6 +53,7 @@ RETRY_S = (0.5, 5.0)
 """The initial and the maximum delay between the attempts of `Controller.retry_until_success`, in seconds."""
 
 T = TypeVar("T")
+Cache = TypeVar("Cache", bound=Informer | PoolCache)
 
 
 class Unserved(NamedTuple):
@@ -171,8 +172,8 @@ class Manager:
             self.failing_until.pop(name, None)
 
     def share(
-        self, key: Hashable, make: Callable[[], Any], stack: AsyncExitStack
-    ) -> tuple[Any, asyncio.Task[None]]:
+        self, key: Hashable, make: Callable[[], Cache], stack: AsyncExitStack
+    ) -> tuple[Cache, asyncio.Task[None]]:
         """
         Returns the shared cache for a key and the task that runs it, and creates both on first use.
 
@@ -236,9 +237,7 @@ class Controller:
         If `optional` is true, the controller starts even if it lacks the permission to list the objects.
         """
         manager = self.manager
-        informer: Informer = self._use_shared(
-            source, partial(Informer, manager.client, source, manager.log.api_failed)
-        )
+        informer = self._use_shared(source, partial(Informer, manager.client, source, manager.log.api_failed))
         self.informers.append(informer)
         self._sync_events.append(informer.answered if optional else informer.synced)
         return informer
@@ -277,7 +276,7 @@ class Controller:
 
         See `PoolCache.subscribed` for when `changed` is called.
         """
-        pools: PoolCache = self._use_shared(PoolCache, lambda: self.manager.pools)
+        pools = self._use_shared(PoolCache, lambda: self.manager.pools)
         self.cleanup.enter_context(pools.subscribed(self._guarded(changed)))
 
     def queue(
@@ -345,7 +344,7 @@ class Controller:
                 self.manager.log.failed(self.name, error)
             await self.manager.clock.sleep(backoff.next_s())
 
-    def _use_shared(self, key: Hashable, make: Callable[[], Any]) -> Any:
+    def _use_shared(self, key: Hashable, make: Callable[[], Cache]) -> Cache:
         """Returns a shared cache, and makes this controller fail if the cache fails."""
 
         def on_done(task: asyncio.Task[None]) -> None:

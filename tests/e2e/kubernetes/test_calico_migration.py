@@ -112,7 +112,7 @@ def roll_back(user: User, old: Calico) -> None:
     user.run("kubectl delete pod new")
     user.run(finish)
     nodes_are_clean(user)
-    user.run(f"kubectl apply -f - <<'END'\n{live_migration.POLICY}END")
+    user.apply(live_migration.POLICY)
     old.start(user)
     live_migration.add_pod(user, "rolled-back", user.nodes[0])
     assert before == user.pods()

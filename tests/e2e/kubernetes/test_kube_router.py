@@ -47,7 +47,7 @@ def test_check_reports_an_enforcer_that_cannot_install_its_rules(user: User) -> 
     """`check` reports kube-router while it cannot use ipsets, and once it is ready the policy is in force."""
     values = f"networkPolicy.enabled=true,networkPolicy.image={WITHOUT_IPSET}"
     user.run(f"helm install weaveipam deploy/helm/weaveipam -n kube-system --set {values}")
-    user.run(f"kubectl apply -f - <<'END'\n{WEB_SERVERS}---{DENY_INGRESS}END")
+    user.apply(f"{WEB_SERVERS}---{DENY_INGRESS}")
     pod = "$(kubectl get pod -l app=pods --field-selector spec.nodeName=node-1 -o name)"
     connect = f"kubectl exec {pod} -- nc -w 3 {user.pods()['node-2']} 80 -e true"
     user.repeat("kubectl -n kube-system logs daemonset/weaveipam-network-policy | grep 'Aborting sync'")

@@ -21,13 +21,9 @@ IMAGE = f"registry.example.org/weaveipam:{__version__}"
 
 
 class K3sUser(User):
-    """A user with a checkout, who is also root on the nodes."""
+    """The administrator of a K3s cluster, with root access to its nodes."""
 
     cluster: K3sCluster
-
-    def apply(self, manifests: str) -> None:
-        """Applies YAML documents."""
-        self.run(f"kubectl apply -f - <<'END'\n{manifests}\nEND")
 
     def on_servers(self, commands: str) -> None:
         """Runs commands on one server at a time, and waits for its API server after each."""
@@ -39,13 +35,13 @@ class K3sUser(User):
         for node in self.nodes[len(self.cluster.servers) :]:
             self.cluster.run(node, commands)
 
-    def calls(self, address: str, port: int = 80) -> bool:
+    def calls(self, address: str) -> bool:
         """Whether a client on the LAN gets a response from an address."""
-        return probes.fetch(self.cluster.network.control, address, port, 3) is None
+        return probes.fetch(self.cluster.network.control, address, 80, 3) is None
 
-    def reach(self, address: str, port: int = 80) -> None:
+    def reach(self, address: str) -> None:
         """Waits until a client on the LAN gets a response from an address."""
-        wait_until(lambda: self.calls(address, port), timeout_s=PATIENCE_S, pause_s=0.5)
+        wait_until(lambda: self.calls(address), timeout_s=PATIENCE_S, pause_s=0.5)
 
 
 @contextmanager

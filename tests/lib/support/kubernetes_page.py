@@ -130,6 +130,10 @@ class User(Shell):
         """The nodes that are up."""
         return [node for node in self.cluster.nodes if node.is_up]
 
+    def apply(self, manifests: str) -> None:
+        """Applies YAML documents."""
+        self.run(f"kubectl apply -f - <<'END'\n{manifests}\nEND")
+
     def repeat(self, commands: str) -> None:
         """Repeats these commands until they succeed."""
         run = partial(self.run, commands)
@@ -160,7 +164,7 @@ class User(Shell):
 
 def pods_reach_each_other(user: User, beginning: str) -> None:
     """Each node has a pod with such an address, and all pods reach each other."""
-    user.run(f"kubectl apply -f - <<'END'\n{PODS}\nEND")
+    user.apply(PODS)
     addresses = user.pods().values()
     assert [address for address in addresses if address.startswith(beginning)] == [*addresses]
     assert len(addresses) == len(user.nodes)

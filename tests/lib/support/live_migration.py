@@ -221,11 +221,11 @@ def assert_remaining(user: User, text: str) -> None:
 
 def prepare(user: User, old: OldNetwork) -> None:
     """Starts the old network, kube-proxy as kubeadm configures it, and a Service with a NetworkPolicy."""
-    user.run(f"kubectl apply -f - <<'END'\n{KUBEADM}END")
+    user.apply(KUBEADM)
     for node in user.nodes:
         restart_proxy(user, node)
     old.install(user)
-    user.run(f"kubectl apply -f - <<'END'\n{WEB_SERVERS}---{POLICY}END")
+    user.apply(f"{WEB_SERVERS}---{POLICY}")
     user.run(f"kubectl create service clusterip pods --tcp=80,{SOURCE_PORT}")
     user.pods()
 
@@ -311,7 +311,7 @@ def add_temporary_rule(user: User) -> None:
 
 def remove_temporary_rule(user: User) -> None:
     """Restores the policy, and waits until kube-router has applied it."""
-    user.run(f"kubectl apply -f - <<'END'\n{POLICY}END")
+    user.apply(POLICY)
     first, second = user.nodes
     host, server = user.cluster.network.node(first.number), user.pods()[second.name]
     wait_until(lambda: probes.fetch(host, server, 80, 3))  # the temporary rule admitted every node

@@ -276,7 +276,7 @@ spec:
           type: spc_t
       containers:
         - name: controller
-          image: weaveipam:0.9.0
+          image: weaveipam:0.10.0
           args:
             - controller
             - --http=127.0.0.1:6786

@@ -17,7 +17,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.kubernetes.programs import program
 from support.chart import ROOT, needs_helm
 from support.kubernetes_page import Shell, sections
-from support.releases import PREVIOUS, RELEASE_0_9, check_out
+from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
 pytestmark = [needs_helm, pytest.mark.slow]
@@ -264,9 +264,9 @@ def test_an_upgrade_with_the_settings_for_flux_removes_values(user: Administrato
     assert "data" not in user.get(settings)
 
 
-def test_an_upgrade_from_0_9_can_be_undone(user: Administrator) -> None:
-    """The workloads accept the labels of this chart and then those of 0.9.0 again, and the data stays."""
-    check_out(RELEASE_0_9, user.checkout / "previous", "deploy")
+def test_an_upgrade_can_be_undone(user: Administrator) -> None:
+    """The workloads accept the labels of this chart and then the previous ones again, and the data stays."""
+    check_out(PREVIOUS, user.checkout / "previous", "deploy")
     user.run(f"cd previous; {INSTALL}")
     user.write(WRITTEN)
     before = user.contents(*WRITTEN, *WORKLOADS)

@@ -33,6 +33,7 @@ from support.releases import (
     RELEASE_0_5,
     RELEASE_0_6,
     RELEASE_0_7,
+    RELEASE_0_8,
     check_out,
 )
 from weaveipam import AsyncClient, Client, IncompleteError
@@ -40,6 +41,8 @@ from weaveipam.core.protocol.records import Record, StoredName
 from weaveipam.daemon.storage.store import STORE_NAME, Store
 
 pytestmark = pytest.mark.slow
+
+NIGHTLY_0_8 = pytest.param(RELEASE_0_8, marks=pytest.mark.nightly)
 
 
 class Host(Daemon):
@@ -135,7 +138,7 @@ def sources_of(tmp_path_factory: pytest.TempPathFactory) -> SourcesOf:
     return cache(lambda commit: check_out(commit, directory / commit, "weaveipam", "ring", "cni"))
 
 
-@pytest.fixture(params=[PREVIOUS, pytest.param(RELEASE_0_7, marks=pytest.mark.nightly)])
+@pytest.fixture(params=[PREVIOUS, NIGHTLY_0_8, pytest.param(RELEASE_0_7, marks=pytest.mark.nightly)])
 def previous(sources_of: SourcesOf, request: pytest.FixtureRequest) -> Path:
     """The sources of each earlier release that can share a cluster with this one."""
     return sources_of(request.param)
@@ -192,7 +195,7 @@ def identities(at: Host) -> set[tuple[str, str]]:
     return {(member["name"], member["incarnation"]) for member in at.ask("GET", "/v1/members")}
 
 
-@pytest.mark.parametrize("previous", [PREVIOUS, RELEASE_0_7], indirect=True)
+@pytest.mark.parametrize("previous", [PREVIOUS, NIGHTLY_0_8, RELEASE_0_7], indirect=True)
 @pytest.mark.parametrize(("seeds", "old"), [("abc", "a"), ("abc", "bc"), ("a", "a"), ("a", "bc")])
 def test_a_cluster_is_shared_with_the_previous_release(
     make_hosts: MakeHosts, previous: Path, seeds: str, old: str
@@ -433,7 +436,17 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
 
 @pytest.mark.parametrize(
     "commit",
-    [LATE_0_1, RELEASE_0_2, RELEASE_0_3, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, PREVIOUS],
+    [
+        LATE_0_1,
+        RELEASE_0_2,
+        RELEASE_0_3,
+        RELEASE_0_4,
+        RELEASE_0_5,
+        RELEASE_0_6,
+        RELEASE_0_7,
+        RELEASE_0_8,
+        PREVIOUS,
+    ],
 )
 def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: SourcesOf, commit: str) -> None:
     """

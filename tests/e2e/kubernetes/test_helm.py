@@ -15,7 +15,8 @@ from typing import Any
 import pytest
 import yaml
 
-from simulations.testbeds.kubernetes import disruption_check, observe, probes, workload
+from simulations.testbeds.kubernetes import checks, disruption_check, observe, probes, workload
+from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.node_namespaces import in_network
 from simulations.testbeds.waiting import wait_until
 from support.chart import needs_helm
@@ -44,6 +45,7 @@ pytestmark = [
 
 ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=10m"
 DAEMONSET = "kubectl -n kube-system get daemonset weaveipam"
+WORKLOAD_PODS = 6
 OBJECTS = """
 apiVersion: weaveipam.io/v1
 kind: WeavePool
@@ -317,8 +319,22 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
         user.repeat(f"{WEAVEIPAM} check --all")
 
 
+def drain_and_uncordon(user: User, node: Node) -> None:
+    """Evicts the workload from a node, and checks all pods once its daemon has handed over addresses."""
+
+    def count_owned() -> int:
+        runs = observe.views(user.cluster, ())[node.name].runs
+        return sum(run.range.size for run in runs if run.owner == node.name)
+
+    owned = count_owned()
+    user.run(f"kubectl drain {node.name} --pod-selector=app={workload.NAME} --timeout=4m")
+    wait_until(lambda: count_owned() < owned / 2, timeout_s=120, pause_s=1)
+    assert [] == checks.wait_healthy(user.cluster, WORKLOAD_PODS)
+    user.run(f"kubectl uncordon {node.name}")
+
+
 def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
-    """A `layer2` address keeps its node and its connection, and mixed releases agree on new addresses."""
+    """A `layer2` address keeps its node and its connection, also while nodes of both releases are drained."""
     upgrade, rollback = sections()["Upgrade"]
     addresses = [f"192.0.2.{number}" for number in range(200, 204)]
     pod = workload.idle_pod("echo", "node-2")
@@ -349,6 +365,7 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
     install = "helm install weaveipam deploy/helm/weaveipam -n kube-system --set services.enabled=true"
     user.run(f"cd previous; {install}; {ROLLOUT}")
     workload.apply(user.cluster, [pod, {**POOL, "spec": {"ranges": addresses, "services": "layer2"}}])
+    workload.start(user.cluster, WORKLOAD_PODS)
 
     with stack:
         add_connection()
@@ -356,6 +373,9 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
         pause_rollout(user)
         add_connection()
         check_connections()
+        for node in user.nodes:
+            drain_and_uncordon(user, node)
+            check_connections()
 
         set_update_strategy(user, "RollingUpdate")
         user.run(ROLLOUT)
@@ -369,6 +389,8 @@ def test_a_connection_outlasts_an_upgrade_and_a_rollback(user: User) -> None:
         add_connection()
         user.repeat(f"{WEAVEIPAM} check --all")
         check_connections()
+    assert [] == checks.wait_healthy(user.cluster, WORKLOAD_PODS)
+    assert [] == checks.wait_no_leaks(user.cluster)
 
 
 def test_the_previous_release_is_adopted(user: User) -> None:

@@ -250,6 +250,23 @@ def test_no_client_gets_addresses_that_the_electors_lack() -> None:
     assert not any(stored(it, name, "StoredName") for name in "abc")
 
 
+@pytest.mark.parametrize("retries", [True, False])
+def test_a_rejected_durable_key_is_retried_or_released(*, retries: bool) -> None:
+    """A cluster-wide key that the electors did not store stays allocated, until its client acts."""
+    it, request = formed(), Allocate("vm", cluster_wide=True, durable=True, wait_s=4.0)
+    it.drop = lambda _name, send: tells(send, NameAction.STORE)
+    assert it.answer("b", request).reason is Reason.NOT_READY
+    it.lose()
+    it.run(2 * PROVISIONAL_TTL_S)
+    (left,) = it.answer("b", GetAllocations(key="vm")).allocations
+    assert not left.durable
+
+    it.answer("b", request if retries else Release("vm"))
+
+    found = it.answer("b", GetAllocations(key="vm")).allocations
+    assert [(each.addresses, each.durable) for each in found] == ([(left.addresses, True)] if retries else [])
+
+
 def test_a_pod_restarts_on_a_node_that_is_cut_off() -> None:
     """A sticky pod restarts on an isolated node without any other daemon, even after the daemon restarts."""
     it = formed()

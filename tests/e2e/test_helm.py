@@ -307,6 +307,18 @@ def test_k3s_keeps_its_enforcer_but_not_its_flannel(user: Administrator) -> None
         user.run("kubectl delete node k3s")
 
 
+def test_a_bundled_pod_network_keeps_its_addresses(user: Administrator) -> None:
+    """The chart rejects a distribution's default CIDR while that distribution's own pod network runs."""
+    for distribution, daemons in (("rke2", "rke2-canal"), ("talos", "kube-flannel")):
+        install = f"{INSTALL} --dry-run=server --set distribution={distribution}"
+        manifest = f"sed s/weaveipam-uninstall/{daemons}/ deploy/kubernetes/uninstall/daemonset.yaml"
+        user.run(f"{install} && {manifest} | kubectl create -f -")
+
+        assert "would allocate the same addresses" in user.run(install, fails=True)
+        user.run(f"{install} --set 'podNetwork.ranges={{10.41.0.0/16}}'")
+        user.run(f"{install} {ADD_ON}")
+
+
 def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
     """A pool in the values is `local` by default, and the notes omit MicroK8s's restarts for `layer2`."""
     command = (

@@ -58,7 +58,7 @@ RANGES_PER_MEMBER, RANGE_ADDRESSES = 2, 32
 """
 The number and size of each member's ranges. Each range needs one route.
 
-The number is what `simulations.bench.routes` has measured in its largest cluster, rounded up.
+The number is what `simulations.bench.routes` has measured in its largest cluster, rounded.
 """
 TICK_S = 0.05
 """Seconds between two runs of the responder's timers."""

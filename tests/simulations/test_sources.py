@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import sys
 
@@ -31,8 +32,8 @@ def test_identity_names_python() -> None:
 
 
 def test_commit_is_of_this_checkout() -> None:
-    """The commit is that of git, with a mark if files have changed. Without a repository, it is empty."""
-    if not (HOME / ".git").exists():
+    """The commit is that of git, with a mark if files have changed. Without git, it is empty."""
+    if not (HOME / ".git").exists() or shutil.which("git") is None:
         assert "" == commit()
         return
     assert re.fullmatch(r"[0-9a-f]{12}(\+changes)?", commit())

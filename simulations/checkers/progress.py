@@ -2,9 +2,9 @@
 Checks that a connected quorum keeps making decisions, despite competing proposers and high latency.
 
 Pool changes are decided with Paxos, in which proposers can interrupt each other indefinitely. While changes
-are pending, one of them must therefore complete within a bound that depends only on the round-trip time. Once
-the creation of a pool has been confirmed, no daemon may reject a request on the grounds that the pool does
-not exist.
+are pending, one of them must therefore complete within a bound that depends on the round-trip time, and on
+the pages of name records that a ballot fetches. Once the creation of a pool has been confirmed, no daemon may
+reject a request on the grounds that the pool does not exist.
 
 Both checks apply only during the periods that the simulator announces with a `QuorumReachable` fact.
 """
@@ -31,9 +31,9 @@ DECISION_TRIPS = 15
 """The number of round trips that a decision may take in addition."""
 
 
-def decision_s(round_trip_s: float) -> float:
+def decision_s(round_trip_s: float, page_trips: int = 0) -> float:
     """Returns the seconds within which a connected quorum must make its next decision."""
-    return DECISION_S + DECISION_TRIPS * round_trip_s
+    return DECISION_S + (DECISION_TRIPS + page_trips) * round_trip_s
 
 
 class Progress:
@@ -55,7 +55,8 @@ class Progress:
     def on_fact(self, fact: Fact) -> Iterator[str]:
         request = self._pending.on_fact(fact)
         if self._reachable is not None:
-            yield from self._check(fact, request, decision_s(self._reachable.round_trip_s))
+            bound_s = decision_s(self._reachable.round_trip_s, self._reachable.page_trips)
+            yield from self._check(fact, request, bound_s)
         if isinstance(fact, QuorumReachable):
             self._reachable = fact if fact.begins else None
             self._changes.clear()

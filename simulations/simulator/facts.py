@@ -490,6 +490,8 @@ class QuorumReachable:
     """The longest round-trip time, or 0 on a local network."""
     begins: bool = True
     """True at the start of such a period, and False at its end."""
+    page_trips: int = 0
+    """The additional round trips that a ballot may need in order to fetch name records page by page."""
 
 
 @dataclass(frozen=True, slots=True)

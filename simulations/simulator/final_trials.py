@@ -42,6 +42,11 @@ REMOVAL_S = 120.0
 """Seconds within which a removal must complete."""
 ROUND_TRIPS_S = {"test": (0.1, 0.4), "lan": (0.4, 1.0, 2.0)}
 """The round-trip times to try, by preset. With longer ones, daemons would rightly declare each other dead."""
+SMALL_PAGE_TRIPS = 60
+"""
+The additional round trips of a ballot in runs with tiny pages of name records. Each page takes a round trip,
+and a ballot can fetch a dozen pages from each elector in each of its rounds.
+"""
 BUSY_S = 1.5
 """Seconds for which a daemon is paused, so that it misses the creation of a pool."""
 NOTICE_CHECKS = 3
@@ -192,7 +197,10 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
 def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
     """Tells the checkers that consensus must make progress from now on."""
     stage.expect_healthy_disks()
-    stage.world.emit(QuorumReachable(stage.world.now, round_trip_s))
+    world = stage.world
+    has_small_pages = world.allocation.names_per_page < AllocationSettings().names_per_page
+    page_trips = SMALL_PAGE_TRIPS if has_small_pages else 0
+    world.emit(QuorumReachable(world.now, round_trip_s, page_trips=page_trips))
 
 
 def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:

@@ -33,6 +33,7 @@ from weaveipam.core.decisions.electors import _choose
 from weaveipam.core.decisions.housekeeping import Housekeeping
 from weaveipam.core.decisions.inheritance import former_holders
 from weaveipam.core.decisions.names import orphaned_allocations
+from weaveipam.core.decisions.proposer import Proposer
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.forming.seeds import Seeds
 from weaveipam.core.gossip.members import Members
@@ -643,6 +644,14 @@ DEFECTS = (
         caught_by="progress",
         seed=1,
         faults=("new-pools",),
+    ),
+    defect(
+        "preempted-proposer-never-pauses",
+        "A proposer that loses its ballot immediately preempts the winner.",
+        Mutation(Proposer._back_off_and_retry, "self._backoff.next_pause_s()", "0.001"),
+        caught_by="progress",
+        seed=6,  # has tiny pages of name records, and so the longer time limit
+        faults=("far",),
     ),
     defect(
         "electors-never-shrink",

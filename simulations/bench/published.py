@@ -186,9 +186,9 @@ May 2026.
             text=(
                 "Two nodes run the real daemon and `routes` process, with the default pod network and"
                 " encryption, and one of them also runs the controller. The other nodes are mock members,"
-                " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns two"
-                " address ranges, which is the [measured number](#routes-per-node) for 100 nodes, rounded."
-                " A real API server has a Node and a daemon pod for each node, and an"
+                " whose gossip one process answers. All nodes are on one layer 2 segment, and each owns"
+                " three address ranges, which is the [measured number](#routes-per-node) for 100 nodes,"
+                " rounded up. A real API server has a Node and a daemon pod for each node, and an"
                 " EndpointSlice for each Service, but no other pods. CPU usage is a share of one core, and is"
                 " averaged over {0} s while idle, which can miss [the controller's"
                 " polls](limits.md#size-the-containers) in the two largest clusters. The changes are those of"

@@ -54,11 +54,11 @@ from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.daemon.transport.transport import Transport
 from weaveipam.errors import PeerError
 
-RANGES_PER_MEMBER, RANGE_ADDRESSES = 2, 32
+RANGES_PER_MEMBER, RANGE_ADDRESSES = 3, 32
 """
 The number and size of each member's ranges. Each range needs one route.
 
-The number is what `simulations.bench.routes` has measured in its largest cluster, rounded.
+The number is what `simulations.bench.routes` has measured in its largest cluster, rounded up.
 """
 TICK_S = 0.05
 """Seconds between two runs of the responder's timers."""

@@ -2,9 +2,9 @@
 Checks that a connected quorum keeps making decisions, despite competing proposers and high latency.
 
 Pool changes are decided with Paxos, in which proposers can interrupt each other indefinitely. While changes
-are pending, one of them must therefore complete within a bound that depends on the round-trip time, and on
-the pages of name records that a ballot fetches. Once the creation of a pool has been confirmed, no daemon may
-reject a request on the grounds that the pool does not exist.
+are pending, one of them must therefore complete within a fixed number of round trips, which is higher in runs
+with tiny pages of name records. Once the creation of a pool has been confirmed, no daemon may reject a
+request on the grounds that the pool does not exist.
 
 Both checks apply only during the periods that the simulator announces with a `QuorumReachable` fact.
 """

@@ -194,13 +194,13 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
     state.count("survived-lost-disk")
 
 
-def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
-    """Tells the checkers that consensus must make progress from now on."""
+def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> float:
+    """Tells the checkers that consensus must now make progress. Returns the seconds for each decision."""
     stage.expect_healthy_disks()
     world = stage.world
-    has_small_pages = world.allocation.names_per_page < AllocationSettings().names_per_page
-    page_trips = SMALL_PAGE_TRIPS if has_small_pages else 0
+    page_trips = SMALL_PAGE_TRIPS if world.has_small_pages else 0
     world.emit(QuorumReachable(world.now, round_trip_s, page_trips=page_trips))
+    return decision_s(round_trip_s, page_trips)
 
 
 def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
@@ -211,8 +211,7 @@ def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_tr
     """
     world, changes_before = stage.world, stage.fault_state.changes_in_progress
     machines: Sequence[Machine] = world.running()
-    wait_s = len(machines) * decision_s(round_trip_s)
-    _expect_reachable(stage, round_trip_s)
+    wait_s = len(machines) * _expect_reachable(stage, round_trip_s)
     for index, machine in enumerate(machines):
         change = new_pool(world, f"{prefix}-{index}", f"10.{octet}.{index}.0/29")
         stage.fault_state.change_pool(machine, replace(change, wait_s=wait_s))

@@ -175,7 +175,9 @@ class World:
         if layout.probe_interval_s:
             self.gossip = replace(self.gossip, probe_interval_s=layout.probe_interval_s)
         self.allocation = AllocationSettings.preset(layout.preset)
-        if Random(f"{seed}/pages").random() < SMALL_PAGES_CHANCE:
+        self.has_small_pages = Random(f"{seed}/pages").random() < SMALL_PAGES_CHANCE
+        """Whether name records travel in tiny pages, so that a few records already need several pages."""
+        if self.has_small_pages:
             self.allocation = replace(self.allocation, names_per_page=2)
         emit(RunStarted(0.0, layout.pools))
 

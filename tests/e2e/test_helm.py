@@ -75,6 +75,11 @@ class Administrator(Shell):
         """Creates objects as soon as their kind is served."""
         self.run(f"kubectl wait --for=condition=Established {definition}; kubectl create -f - <<< '{text}'")
 
+    def imitate(self, name: str) -> None:
+        """Creates a DaemonSet with the name of another product's."""
+        manifest = "deploy/kubernetes/uninstall/daemonset.yaml"
+        self.run(f"sed s/weaveipam-uninstall/{name}/ {manifest} | kubectl create -f -")
+
     def write(self, patches: dict[str, dict[str, Any]]) -> None:
         """Changes objects under the name of weaveipam's processes."""
         for name, patch in patches.items():
@@ -280,8 +285,7 @@ def test_an_upgrade_can_be_undone(user: Administrator) -> None:
 
 def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -> None:
     """The chart rejects the default range of MicroK8s while Calico runs, and accepts another range."""
-    daemons = "sed s/weaveipam-uninstall/calico-node/ deploy/kubernetes/uninstall/daemonset.yaml"
-    user.run(f"{daemons} | kubectl create -f -")
+    user.imitate("calico-node")
 
     assert "Calico still runs" in user.run(f"{INSTALL} --set distribution=microk8s", fails=True)
     notes = user.run(f"{INSTALL} --set 'distribution=microk8s,podNetwork.ranges={{10.8.0.0/16}}'")
@@ -311,8 +315,8 @@ def test_a_bundled_pod_network_keeps_its_addresses(user: Administrator) -> None:
     """The chart rejects a distribution's default CIDR while that distribution's own pod network runs."""
     for distribution, daemons in (("rke2", "rke2-canal"), ("talos", "kube-flannel")):
         install = f"{INSTALL} --dry-run=server --set distribution={distribution}"
-        manifest = f"sed s/weaveipam-uninstall/{daemons}/ deploy/kubernetes/uninstall/daemonset.yaml"
-        user.run(f"{install} && {manifest} | kubectl create -f -")
+        user.run(install)
+        user.imitate(daemons)
 
         assert "would allocate the same addresses" in user.run(install, fails=True)
         user.run(f"{install} --set 'podNetwork.ranges={{10.41.0.0/16}}'")
@@ -333,9 +337,9 @@ def test_layer2_needs_no_preparation_of_microk8s(user: Administrator) -> None:
 
 def test_the_pod_network_needs_a_safe_method_of_calico(user: Administrator) -> None:
     """The chart rejects a migration or an import while Calico would adopt the tunnel's address."""
-    daemons = "sed s/weaveipam-uninstall/calico-node/ deploy/kubernetes/uninstall/daemonset.yaml"
+    user.imitate("calico-node")
     set_env = "kubectl -n kube-system set env daemonset/calico-node"
-    user.run(f"{daemons} | kubectl create -f - && {set_env} IP=autodetect")
+    user.run(f"{set_env} IP=autodetect")
     install = f"{INSTALL} --set 'podNetwork.migration=true,podNetwork.ranges={{10.245.0.0/16}}'"
 
     assert "first-found" in user.run(install, fails=True)

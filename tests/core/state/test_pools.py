@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import weakref
 from dataclasses import replace
+
+import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from weaveipam.core.gossip.seal import OVERHEAD_BYTES
 from weaveipam.core.protocol import codec
+from weaveipam.core.protocol.decisions import differences
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.messages.membership import Ping
 from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Pool, PoolRange, Preallocation, RingId
 from weaveipam.core.requests.resolve import resolve
+from weaveipam.core.state.extent import changed_ranges
 from weaveipam.core.state.pools import Pools, PoolSlice
 
 V4 = RingId("default", Family.V4)
@@ -175,3 +180,15 @@ def test_what_lies_in_a_child_is_the_childs() -> None:
     assert (Range(0, 64),) == pools.whole(V4)
     assert ("top", "") == (pools.parent("inner"), pools.parent("top"))
     assert (True, False) == (pools.has_kinds("default"), pools.has_kinds("red"))
+
+
+@pytest.mark.usefixtures("no_collector")
+def test_a_deleted_pool_is_freed_without_the_garbage_collector() -> None:
+    """The daemon freezes old objects, so a reference cycle would keep the pool's memory in use."""
+    pools = Pools((BLUE, RED), 0)
+    pool_space = weakref.ref(pools.spaces[PoolSlice("red", V4)])
+
+    changes = differences((BLUE, RED), (BLUE,))
+    pools.change((BLUE,), changes, changed_ranges(changes))
+
+    assert pool_space() is None

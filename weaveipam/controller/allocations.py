@@ -37,6 +37,7 @@ from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Manager
+from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.pools.spec import network_of_pool, ranges_of
 from weaveipam.core.protocol.refusals import Cause, Reason
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
@@ -99,6 +100,7 @@ class DaemonAllocations:
         name: The controller's name, such as `claims`. It labels the allocations, and is also the name of the
             pool for addresses that no other pool contains.
         wanted: Returns all addresses that the controller may assign, by network.
+        reserved: The addresses of WeaveReservations, which the controller's own pools must reserve.
         one_address_per_key: Whether each key is only ever used for one address. If so, there is no need to
             ask other daemons whether they hold the key.
     """
@@ -109,6 +111,7 @@ class DaemonAllocations:
         name: str,
         wanted: Callable[[], Mapping[str, AddressSet]],
         *,
+        reserved: ReservedAddresses | None = None,
         one_address_per_key: bool = False,
     ) -> None:
         self.by_key: dict[str, list[KeyAllocation]] = {}
@@ -120,6 +123,7 @@ class DaemonAllocations:
         self._daemon, self._pools, self._clock = manager.daemon, manager.pools, manager.clock
         self._name = name
         self._needed_addresses = wanted
+        self._reserved = reserved
         self._one_address_per_key = one_address_per_key
         self._is_complete = False
         """Whether `by_key` includes all allocations made by earlier leaders."""
@@ -146,6 +150,10 @@ class DaemonAllocations:
         """Returns the addresses of a network that were recently found to be unavailable."""
         entry = self._unavailable.get(network)
         return entry if entry and self._clock.now() < entry.until else UnavailableAddresses(AddressSet())
+
+    def reserved(self, network: str) -> AddressSet:
+        """Returns the addresses of WeaveReservations in a network. They are only for exact requests."""
+        return self._reserved.in_network(network) if self._reserved else AddressSet()
 
     async def refresh(self) -> bool:
         """Reloads all of the controller's allocations. Returns whether every member responded."""
@@ -424,7 +432,7 @@ class DaemonAllocations:
             "cooldown": 0,
             "network": network,
         }
-        await self._pools.put(pool, table)
+        await self._pools.put(pool, self._reserved.added_to(table) if self._reserved else table)
 
     async def refresh_pools(self) -> None:
         """Refreshes the pool cache. Raises RefusedError if the daemon has never been ready."""

@@ -82,6 +82,8 @@ class Manager:
     clock: Clock
     still_leads: Callable[[], Awaitable[bool]] = _always_leads
     """Asks the API server whether this process has been the only leader since the manager started."""
+    has_reservations: bool = field(init=False, default=False)
+    """Whether WeaveReservations apply. They need the controller of WeavePools, which also lifts them."""
     cached: CachedReader = field(init=False)
     """Replaces `client` for periodic reads, so that an idle controller sends no requests."""
     pools: PoolCache = field(init=False)

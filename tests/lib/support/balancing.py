@@ -100,7 +100,12 @@ class ServiceCluster(ClaimCluster):
 
 @asynccontextmanager
 async def serving_services(
-    kubeconfig: Path, daemon: Daemon, namespace: str, **settings: str
+    kubeconfig: Path,
+    daemon: Daemon,
+    namespace: str,
+    cluster_type: type[ServiceCluster] = ServiceCluster,
+    /,
+    **settings: str,
 ) -> AsyncIterator[ServiceCluster]:
     """
     Runs the controller with its own RBAC permissions, and deletes Services and groups afterwards.
@@ -109,6 +114,7 @@ async def serving_services(
         kubeconfig: An administrator's kubeconfig.
         daemon: The daemon that allocates the addresses.
         namespace: The namespace to create, whose groups the controller uses.
+        cluster_type: The class of the result, which decides which controllers run.
         settings: Additional settings for the ConfigMap.
     """
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
@@ -126,7 +132,7 @@ async def serving_services(
             if item["spec"].get("type") == "LoadBalancer":
                 await admin.delete(SERVICES, item["metadata"]["name"], item["metadata"]["namespace"])
         async with Client(from_kubeconfig([own])) as client:
-            cluster = ServiceCluster(admin, client, daemon, namespace)
+            cluster = cluster_type(admin, client, daemon, namespace)
             cluster.start()
             try:
                 yield cluster

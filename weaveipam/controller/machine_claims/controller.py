@@ -20,6 +20,7 @@ from weaveipam.controller.machine_claims.pool_objects import PoolReconciler
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.machine_claims.reconciler import ClaimReconciler, cluster_topic
 from weaveipam.controller.manager import Controller, Manager
+from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES
 from weaveipam.kube.client import Kind, Object, Reader
 from weaveipam.kube.informer import Key, Source
@@ -78,7 +79,9 @@ class MachineClaims:
         self._controller = controller
         self._separation = separation
         self._pools = pools = ClaimPools(pool_forms, self._enqueue, self._wake, self._schedule_status_update)
-        self._allocations = allocations = DaemonAllocations(controller.manager, "claims", pools.ranges)
+        self._allocations = allocations = DaemonAllocations(
+            controller.manager, "claims", pools.ranges, reserved=ReservedAddresses(controller)
+        )
         self._pool_objects = {
             form.kind.name: PoolReconciler(
                 controller, form, pools, allocations, clusters, self._assign_address_space

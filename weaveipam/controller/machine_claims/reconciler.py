@@ -340,10 +340,12 @@ class ClaimReconciler:
         started_at = self._clock.now()
         while self._clock.now() < started_at + ATTEMPTS_TIMEOUT_S:
             unavailable = self._allocations.unavailable(pool.network)
-            next_ip = required or pools.next(pool, unavailable.ranges)
+            avoided = unavailable.ranges | self._allocations.reserved(pool.network)
+            next_ip = required or pools.next(pool, avoided)
             if next_ip is None and pool.free_list.free:
+                why = unavailable.why or "WeaveReservations cover the rest. Add addresses to the pool"
                 return ClaimFailure(
-                    ClaimProblem.FAILED, f"no free address of {pool.key.name} is available: {unavailable.why}"
+                    ClaimProblem.FAILED, f"no free address of {pool.key.name} is available: {why}"
                 )
             if next_ip is None:
                 pools.sleep(pool, claimant)

@@ -21,6 +21,7 @@ from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
+from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import addresses_in, is_same
 from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining_condition, freed_event
@@ -66,6 +67,7 @@ class ConfigSync:
         self._is_edited = is_edited
         self._changed = changed
         self._pod_network = pod_network
+        self._reserved = ReservedAddresses(controller)
         source = Source(CONFIG_MAPS, namespace=manager.namespace, fields=f"metadata.name={NAME}")
         self._objects = controller.informer(source, optional=True)
         controller.watch(self._objects, controller.queue(self._reconcile, longest_retry_s=RETRY_S).add)
@@ -148,7 +150,9 @@ class ConfigSync:
 
         def plan_of(name: str) -> Plan:
             current, applied = self._pools.tables.get(name, {}), state.applied.get(name, {})
-            return plan(current, applied, wanted.get(name, {}), state.drains.get(name, Drain()))
+            steps = plan(current, applied, wanted.get(name, {}), state.drains.get(name, Drain()))
+            now, final = map(self._reserved.added_to, (steps.now, steps.final))
+            return steps._replace(now=now, final=final)
 
         await self._refresh()
         if any(map(self._is_edited, names)):

@@ -62,6 +62,7 @@ It is also how long a pool must be missing before its WeavePool is deleted.
 
 def register(manager: Manager, *, pod_network: bool = True) -> None:
     """Registers the controller for WeavePools and WeaveReservations. See `ConfigSync` for `pod_network`."""
+    manager.has_reservations = True
     manager.add("pools", partial(_setup, pod_network=pod_network))
 
 
@@ -238,7 +239,7 @@ class PoolController:
             self._deletions.deleted.pop(key, None)
         pool = self._missing.get(key, "")
         if pool in self._pools.tables and not self._index.of(pool):
-            reserved = address_set(self._reservations.shares.get(pool, ()))
+            reserved = address_set(self._reservations.share_of(pool))
             spec = spec_of(self._pools.tables[pool], reserved) | ({} if pool == key[1] else {"name": pool})
             await self._create(key, pool, {"metadata": {"name": key[1]}, "spec": spec})
         self._missing.pop(key, None)
@@ -252,7 +253,7 @@ class PoolController:
         new = {"apiVersion": POOLS.api_version, "kind": POOLS.name, **new}
         item = await self._objects.create(new)
         self._index.note(key, self._objects.objects.get(key))
-        item = await self._sync.note_reserved(item, self._reservations.shares.get(pool, ()))
+        item = await self._sync.note_reserved(item, self._reservations.share_of(pool))
         # Write the status immediately, so that the new object is not mistaken for a user's edit.
         condition = (
             deleting_condition(item, obstacle) if obstacle else applied_condition(self._sync.table(pool))

@@ -6,7 +6,8 @@ setting of the pools that contain them. One reservation can span several pools, 
 part of all reservations that lies within its ranges.
 
 This module computes the shares, and writes the status of the reservations. `sync` writes the shares to the
-pools, and reports back through `Reservations.note_applied`.
+pools, and reports back through `Reservations.note_applied`. The other writers of pools use
+`reserved_addresses`.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class Reservations:
     """Reconciles WeaveReservations. `changed` is called with the names of pools whose share has changed."""
 
     def __init__(self, controller: Controller, changed: Callable[[Collection[str]], None]) -> None:
-        self.shares: dict[str, tuple[str, ...]] = {}
+        self._shares: dict[str, tuple[str, ...]] = {}
         """The ranges that each pool must reserve for WeaveReservations, by pool name."""
         self._applied: dict[str, tuple[str, ...]] = {}
         """The share that was last applied to each pool, by pool name."""
@@ -60,10 +61,24 @@ class Reservations:
         """For each reservation, its overlaps with pools, as sorted pairs of pool name and range."""
         self._pools: dict[str, NetworkRanges] = {}
         """The network and addresses of each pool, by pool name."""
+        self._is_outdated = False
+        """Whether a reservation has been created, edited or deleted since the shares were computed."""
         self._objects = controller.informer(Source(RESERVATIONS))
         controller.report_unserved(self._objects)
         self._queue = controller.queue(self._reconcile, workers=4)
-        controller.watch(self._objects, self._queue.add, self._note_deleted)
+        controller.watch(self._objects, self._note_changed, self._note_deleted)
+
+    def share_of(self, pool: str) -> tuple[str, ...]:
+        """Returns the ranges that a pool must reserve within the ranges that it has now."""
+        self._catch_up()
+        return self._shares.get(pool, ())
+
+    def share_after(self, pool: str, wanted: NetworkRanges) -> tuple[str, ...]:
+        """Returns the ranges that a pool must reserve once it has the `wanted` addresses."""
+        self._catch_up()
+        if wanted == self._pools.get(pool):
+            return self.share_of(pool)
+        return tuple(sorted({text for _, _, text in overlaps({pool: wanted}, self._wanted)}))
 
     def note_cluster(self) -> None:
         """Parses and enqueues all reservations. Call this once the pools of a cluster are known."""
@@ -103,12 +118,24 @@ class Reservations:
         for pool, key, text in overlaps(existing_pools, self._wanted):
             shares.setdefault(pool, set()).add(text)
             by_reservation.setdefault(key, []).append((pool, text))
-        before = {pool: self.shares.pop(pool, None) for pool in pools}
-        self.shares |= {pool: tuple(sorted(texts)) for pool, texts in shares.items()}
+        before = {pool: self._shares.pop(pool, None) for pool in pools}
+        self._shares |= {pool: tuple(sorted(texts)) for pool, texts in shares.items()}
         previous = self._overlaps
         self._overlaps = {key: sorted(pairs) for key, pairs in by_reservation.items() if pairs}
         self._queue.add_all(key for key in by_reservation if previous.get(key) != self._overlaps.get(key))
-        self._changed([pool for pool in pools if before[pool] != self.shares.get(pool)])
+        self._changed([pool for pool in pools if before[pool] != self._shares.get(pool)])
+
+    def _note_changed(self, key: Key) -> None:
+        # A deletion only counts once `_reconcile` has ruled out an uninstall.
+        if item := self._objects.objects.get(key):
+            self._is_outdated |= self._generations.get(key) != _generation(item)
+        self._queue.add(key)
+
+    def _catch_up(self) -> None:
+        """Recomputes the shares if reservations have changed, even if they have not been reconciled yet."""
+        if self._is_outdated:
+            self._parse_changed()
+            self._update_shares(self._pools)
 
     def _note_deleted(self, item: Object) -> None:
         self._deleted[key_of(item)] = item
@@ -119,9 +146,8 @@ class Reservations:
         if last and item is None and await is_uninstall(self._manager.client, RESERVATIONS, last):
             return DONE  # an uninstall leaves the pools unchanged
         self._deleted.pop(key, None)
-        if self._generations.get(key) != _generation(item):
-            self._parse_changed()
-            self._update_shares(self._pools)
+        self._is_outdated |= self._generations.get(key) != _generation(item)
+        self._catch_up()
         if item is None or not self._manager.pools.cluster:
             return DONE
         condition, result = await self._condition(key, item)
@@ -140,7 +166,7 @@ class Reservations:
         generations = {key: _generation(item) for key, item in self._objects.objects.items()}
         changed = [key for key, generation in generations.items() if self._generations.get(key) != generation]
         gone = self._generations.keys() - generations.keys()
-        self._generations = generations
+        self._generations, self._is_outdated = generations, False
         for key in (*changed, *gone):
             self._wanted.pop(key, None)
         for key in changed:
@@ -161,7 +187,7 @@ class Reservations:
             message = f"{listed(texts_of(unpooled))} is in no pool of network {reservation.network}"
             return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
         for pool, _ in parts:
-            if self._applied.get(pool) != self.shares.get(pool):
+            if self._applied.get(pool) != self._shares.get(pool):
                 message = f"pool {pool} does not reserve them yet. See kubectl describe weavepools"
                 waiting = Condition("Ready", is_true=False, reason="Waiting", message=message)
                 return waiting, Result(wait_for=[Topic("reserved", pool)])

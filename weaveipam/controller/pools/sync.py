@@ -38,7 +38,7 @@ from weaveipam.controller.pools.config_plan import Plan
 from weaveipam.controller.pools.deletion import POOLS, pending_deletion_message
 from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived, may_shrink, restrict_ranges
 from weaveipam.controller.pools.edit_plan import after_drain, plan_edit
-from weaveipam.controller.pools.reservations import Reservations
+from weaveipam.controller.pools.reservations import NetworkRanges, Reservations
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import (
     addresses_in,
@@ -121,7 +121,7 @@ class PoolSync:
         Raises:
             RetryError: the daemons rejected the change, or the pool has just been deleted.
         """
-        reserved = self._reservations.shares.get(pool, ())
+        reserved = self._reservations.share_of(pool)
         table = self._pools.tables.get(pool)
         if table is not None and self._synced.get(key) == (_revision_of(item), table, reserved):
             return item
@@ -132,17 +132,23 @@ class PoolSync:
             drained_table = after_drain(table, table_of(item), _draining_ranges(item))
             item = await self._update_spec(item, pool, drained_table)
         # Spec to pool. Keep the derived ranges and imported reservations that an old manifest would drop.
-        wanted = table_of(item, reserved)
+        wanted = table_of(item)
         omitted_ranges = _omitted_derived_ranges(table, wanted, _draining_ranges(item)) if table else []
         wanted["ranges"] += omitted_ranges
+        if share := self._share_in(pool, wanted):
+            wanted["reserve"] = [*wanted.get("reserve", ()), *share]
         omitted_import = _omitted_import(table, wanted) if table else {}
         wanted |= omitted_import
         drain_plan = plan_edit(table, wanted) if table else None
+        reserved = self._share_in(pool, drain_plan.now) if drain_plan else share
         if drain_plan:
             # Record the drain first, so that the next leader continues it if this leader stops halfway.
             item = await self._record_draining(item, {*_draining_ranges(item), *drain_plan.drain.ranges})
         next_table = drain_plan.now if drain_plan else wanted
         if table is None or not is_same(next_table, parse_pool(table), exactly=self.is_edited(item)):
+            # Record both the old and the new reservations before changing the pool, so that neither is
+            # mistaken for the pool's own `reserve`.
+            item = await self.note_reserved(item, (*status_of(item).get("reserved", ()), *reserved))
             item = await self._update_pool(key, item, pool, table, next_table)
             table = self.table(pool)
         self.refused.pop(key, None)
@@ -161,6 +167,14 @@ class PoolSync:
             self._synced[key] = _Synced(_revision_of(item), table, reserved)
         self._reservations.note_applied(pool, reserved)
         return await self.note_reserved(item, reserved)
+
+    def _share_in(self, pool: str, wanted: PoolDefinition) -> tuple[str, ...]:
+        """Returns what WeaveReservations reserve in the `wanted` ranges, which the pool may not have yet."""
+        try:
+            addresses = addresses_in([wanted])
+        except ValueError:
+            return ()  # the daemon explains what is wrong
+        return self._reservations.share_after(pool, NetworkRanges(wanted["network"], addresses))
 
     async def _finish_drain(self, table: PoolDefinition, drain_plan: Plan) -> str:
         """Tries to remove the draining ranges. Returns what prevents that, or an empty string on success."""
@@ -186,7 +200,7 @@ class PoolSync:
         # Addresses that are reserved for WeaveReservations must stay out of the spec, unless it already lists
         # them. The status alone does not identify them all, because a derived pool gains addresses together
         # with their reservations, before the status is updated.
-        recorded = (*status_of(item).get("reserved", ()), *self._reservations.shares.get(pool, ()))
+        recorded = (*status_of(item).get("reserved", ()), *self._reservations.share_of(pool))
         still_reserved = address_set(recorded) & reserved_in(table)
         if is_same(table_of(item, texts_of(still_reserved)), parse_pool(table)):
             return item
@@ -213,15 +227,13 @@ class PoolSync:
         Raises:
             RetryError: the daemons rejected the change. The WeavePool's status and an event explain why.
         """
-        reserved = self._reservations.shares.get(pool, ())
-        # Record both the old and the new reservations before changing the pool, so that neither is mistaken
-        # for the pool's own `reserve`.
-        item = await self.note_reserved(item, (*status_of(item).get("reserved", ()), *reserved))
         # If the WeavePool has not been edited, only the WeaveReservations have changed.
         is_edit = self.is_edited(item) or not was_applied(item)
         try:
             if is_edit or pool not in self._pools.tables:
                 await self._pools.put(pool, wanted)
+            elif self.table(pool) != table:
+                raise RetryError  # the pool may have gained ranges whose reservations `wanted` lacks
             else:
                 await self._pools.patch(pool, {"reserve": wanted.get("reserve")})
         except RefusedError as error:

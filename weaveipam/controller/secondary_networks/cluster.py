@@ -11,16 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterable
-from contextlib import suppress
 
 from weaveipam.config.pool_definition import RangeDefinition
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
-from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pools.reservations import RESERVATIONS
+from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.secondary_networks.nads import NADS, Layout, Nad, reduce_nad
 from weaveipam.controller.secondary_networks.static_ips import StaticIp, static_ips_of
-from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.kube.client import PODS
 from weaveipam.kube.informer import Source
 
@@ -33,7 +30,7 @@ class ClusterAccess:
         self.nads = controller.informer(Source(NADS, reduce_nad))
         self.writing = asyncio.Lock()
         """The lock to hold from reading a pool until `set_ranges` has replaced all of its ranges."""
-        self._reservations = controller.informer(Source(RESERVATIONS))
+        self.reserved = ReservedAddresses(controller)
 
     async def read_layout(self, nads: Iterable[Nad]) -> Layout:
         """Returns a snapshot of the pools and NADs. Raises `DaemonError` if the daemon is not ready."""
@@ -41,15 +38,6 @@ class ClusterAccess:
         await self.manager.pools.refresh()
         networks = {network["name"] for network in await self.manager.daemon.networks()}
         return Layout(nads, self.manager.pools.tables, networks)
-
-    def reserved_in(self, network: str) -> AddressSet:
-        """Returns the addresses that WeaveReservations reserve in a network."""
-        reserved: list[AddressSet] = []
-        for item in self._reservations.objects.values():
-            if (item["spec"].get("network") or DEFAULT_NETWORK) == network:
-                with suppress(ValueError):  # the reservation's own condition reports this
-                    reserved.append(address_set(item["spec"]["addresses"]))
-        return union_of(*reserved)
 
     async def list_static_ips(self, fields: str = "") -> defaultdict[str, list[StaticIp]]:
         """Returns the static IPs that pods request, by NAD. `fields` is a field selector for the pods."""

@@ -158,7 +158,7 @@ class NadReconciler:
     async def _add(self, layout: Layout, pool: PoolDefinition, added: AddressSet) -> Event:
         """Creates or widens a pool, and returns an event that describes the outcome."""
         pools, name, network = self._manager.pools, pool["name"], network_of_pool(pool)
-        is_new, reserved = not pool["ranges"], self._cluster.reserved_in(network)
+        is_new, reserved = not pool["ranges"], self._cluster.reserved.in_network(network)
         try:
             if is_new:
                 await pools.create({**pool, "ranges": [*extend_ranges(pool, added, reserved)]})

@@ -127,7 +127,7 @@ class SurplusCollector:
         return surplus - AddressSet.of(family, Range(first, first + 1))
 
     def _withheld_addresses(self, pool: PoolDefinition) -> AddressSet:
-        return withheld_addresses(pool, self._cluster.reserved_in(network_of_pool(pool)))
+        return withheld_addresses(pool, self._cluster.reserved.in_network(network_of_pool(pool)))
 
     async def _confirm_surplus(self) -> dict[str, AddressSet]:
         """Recomputes the surplus from a fresh list of NADs, because a cache cannot tell that it is stale."""

@@ -26,6 +26,7 @@ from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.allocations import RESYNC_S, DaemonAllocations, TakenError, UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
+from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable, key_for, labels_for
 from weaveipam.controller.services.fencing import Fence, LeaderCheck
@@ -64,7 +65,11 @@ class ServiceAllocator:
         self.table = AddressTable(services.wake, self._releases.add)
         self._ranges = AddressSet()
         self._allocations = DaemonAllocations(
-            manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, one_address_per_key=True
+            manager,
+            "services",
+            lambda: {DEFAULT_NETWORK: self._ranges},
+            reserved=ReservedAddresses(controller),
+            one_address_per_key=True,
         )
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
         self._unreachable_nodes: set[str] = set()

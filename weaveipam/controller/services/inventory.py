@@ -8,10 +8,13 @@ group or pool becomes a *source* of addresses in the `Catalog`.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import partial
 
 from weaveipam.client.responses import Member
 from weaveipam.config.pools import parse_pool
+from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.manager import Controller
+from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import ClusterState
@@ -20,14 +23,14 @@ from weaveipam.controller.services.external import ExternalGroup
 from weaveipam.controller.services.external_clients import ExternalIpamClients
 from weaveipam.controller.services.service import Service, parse_ips, reduce_service
 from weaveipam.controller.services.settings import ServiceSettings
-from weaveipam.controller.services.sources import AddressSource, source_from_pool
+from weaveipam.controller.services.sources import AddressSource, Subrange, source_from_pool
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES, ALL_NODES
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.objects import condition_of
 from weaveipam.kube.service_status import SERVICES
-from weaveipam.kube.workqueue import WorkQueue
+from weaveipam.kube.workqueue import DONE, Result, WorkQueue
 
 MORE_ADDRESSES = "weaveipam.io/more-addresses"
 """A Node annotation that lists the node's addresses on other interfaces, separated by commas."""
@@ -63,11 +66,15 @@ class Inventory:
         """The node name for each node address, with the addresses as strings."""
         self._specs: object = None
         """The specs from which the catalog's groups were built, by UID."""
+        self._reserved = ReservedAddresses(controller)
 
     def subscribe(self) -> None:
         """Fills `state` and keeps it up to date. Call it once the informers have synced."""
         self._controller.watch(self._namespaces, self._namespace_changed)
         self._controller.watch(self._nodes, self._node_changed)
+        self._reserved.subscribers.append(
+            partial(self._controller.queue(self._follow_reservations).add, None)
+        )
         self._controller.watch_pools(self._pools_changed)
         if self.groups:
             self._controller.watch(self.groups, self._group_changed)
@@ -123,6 +130,12 @@ class Inventory:
         elif names:
             self._queue.wake(topics.CATALOG)
 
+    async def _follow_reservations(self, _key: None) -> Result:
+        """Rebuilds all sources. It runs in a queue, which combines the changes of many reservations."""
+        self._sources.clear()
+        self._rebuild()
+        return DONE
+
     def _group_changed(self, _key: Key) -> None:
         specs = {item["metadata"]["uid"]: item.get("spec") for item in self._group_items()}
         if specs != self._specs:
@@ -140,9 +153,9 @@ class Inventory:
         if table is not None and name not in self._sources:
             is_usable = table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK
             is_usable &= MANAGED_BY_LABEL not in table.get("labels", ())
-            self._sources[name] = (
-                source_from_pool(parse_pool(table), self._pools.draining(name)) if is_usable else None
-            )
+            # The daemons know no WeaveReservations, so ranges that a command adds are not reserved at first.
+            pool = parse_pool(self._reserved.added_to(table)) if is_usable else None
+            self._sources[name] = source_from_pool(pool, self._pools.draining(name)) if pool else None
         return self._sources.get(name)
 
     def _rebuild(self) -> None:
@@ -151,6 +164,9 @@ class Inventory:
         names = sorted(name for name, pool in self._pools.tables.items() if pool.get("services"))
         pools = filter(None, map(self._source_of, names))
         self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
+        reserved = self._reserved.in_network(DEFAULT_NETWORK)
+        for group in catalog.groups.values():
+            group.subranges = tuple(_with_reserved(subrange, reserved) for subrange in group.subranges)
         catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}
         table.use(catalog.sources())
         ipams = {name: group.external_ipam for name, group in catalog.groups.items() if group.external_ipam}
@@ -162,6 +178,14 @@ class Inventory:
             external.use(ipams.get(name))
         self._queue.wake(topics.CATALOG)
         self._queue.add_all(table.services)
+
+
+def _with_reserved(part: Subrange, reserved: AddressSet) -> Subrange:
+    """Returns a group's range in which the `reserved` addresses are never chosen automatically."""
+    share = (AddressSet({part.family: part.ranges}) & reserved).get(part.family, ())
+    return Subrange(
+        part.family, part.ranges, text=part.text, subnet=part.subnet, length=part.length, reserved=share
+    )
 
 
 def _addresses_of(node: Object) -> list[str]:

@@ -1,0 +1,93 @@
+"""WeaveReservations hold from the moment at which a pool has their addresses, whoever writes the pool."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+import pytest
+
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.processes import Daemon
+from support.all_clients import MACHINE_POOLS, SharedCluster, serving_all
+from support.balancing import v4
+from support.manager import NAMESPACE
+from weaveipam.controller.address_set import address_set, texts_of
+from weaveipam.controller.pools.config_sync import FILE, NAME
+from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.controller.pools.reservations import RESERVATIONS
+from weaveipam.controller.pools.spec import addresses_in, reserved_in
+from weaveipam.controller.services.settings import GROUPS
+from weaveipam.kube.client import CONFIG_MAPS
+
+pytestmark = pytest.mark.slow
+
+PRINTERS = [f"192.0.2.{last}" for last in (10, 12, 20, 22, 30, 40, 50)]
+
+
+async def test_new_ranges_arrive_with_their_reservations(
+    own_api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """No version of a pool that the controller writes lacks a reservation, and no client gets its address."""
+    async with serving_all(own_api_server.kubeconfig, daemon, tmp_path) as cluster:
+        await cluster.make(RESERVATIONS, "printers", {"addresses": PRINTERS})
+        await cluster.settle()
+        assert cluster.leader
+        pools, unreserved = cluster.leader.manager.pools, []
+
+        def check(names: Collection[str]) -> None:
+            for table in filter(None, map(pools.tables.get, names)):
+                missing = (addresses_in([table]) & address_set(PRINTERS)) - reserved_in(table)
+                unreserved.extend(texts_of(missing))
+
+        with pools.subscribed(check):
+            await create_and_widen_a_weavepool(cluster)
+            await create_and_widen_a_configured_pool(cluster)
+            await cluster.make(GROUPS, "group", {"local": v4("192.0.2.30-192.0.2.31")})
+            await cluster.service("grouped", {"purelb.io/service-group": "group"})
+            await cluster.served("grouped", "192.0.2.31")
+            await cluster.make(MACHINE_POOLS, "machines", {"addresses": ["192.0.2.40/31"], "prefix": 24})
+            assert "192.0.2.41" == await cluster.claim("machine", "machines")
+        assert [] == unreserved
+
+        await cluster.service("late", {"weaveipam.io/pools": "by-command"})
+        await cluster.waits("late", "NoPool")
+        daemon.ask(
+            "POST", "/v1/pools", {"name": "by-command", "ranges": ["192.0.2.50/31"], "services": "remote"}
+        )
+        await cluster.served("late", "192.0.2.51")
+
+        await cluster.settle()
+        assert not [item for item in await cluster.items(POOLS) if "reserve" in item["spec"]]
+        await cluster.delete(RESERVATIONS, "printers")
+        await cluster.eventually(lambda: not any(map(reserved_in, pools.tables.values())))
+        await cluster.service("grouped-too", {"purelb.io/service-group": "group"})
+        await cluster.served("grouped-too", "192.0.2.30")
+
+
+async def create_and_widen_a_weavepool(cluster: SharedCluster) -> None:
+    """Waiting Services skip the reserved addresses of a new pool, and of a pool's new range."""
+    await cluster.service("first")
+    await cluster.waits("first", "NoPool")
+    await cluster.make(POOLS, "lb", {"ranges": ["192.0.2.10-192.0.2.11"], "services": "remote"})
+    await cluster.served("first", "192.0.2.11")
+    await cluster.service("second")
+    await cluster.settle()
+    await cluster.change(POOLS, "lb", spec={"ranges": ["192.0.2.10-192.0.2.13"]})
+    await cluster.served("second", "192.0.2.13")
+
+
+async def create_and_widen_a_configured_pool(cluster: SharedCluster) -> None:
+    """The ConfigMap adds a pool, widens it, and then drops its own reservation of a printer's address."""
+    await cluster.client.ensure(CONFIG_MAPS, NAME, NAMESPACE, {})
+    table = '[[pool]]\nname = "hosts"\nmanual = true\nranges = ["192.0.2.20-192.0.2.{}"]\nreserve = {}\n'
+    for text in (
+        "",
+        table.format(21, ["192.0.2.20"]),
+        table.format(23, ["192.0.2.20"]),
+        table.format(23, []),
+    ):
+        pods = '[[pool]]\nname = "pods"\nranges = ["10.32.0.0/24"]\n'
+        await cluster.client.patch(CONFIG_MAPS, NAME, {"data": {FILE: pods + text}}, NAMESPACE)
+        await cluster.advance(2)
+    await cluster.eventually(lambda: cluster.ranges().get("hosts") == ["192.0.2.20/30"])

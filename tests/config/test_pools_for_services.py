@@ -9,19 +9,16 @@ import pytest
 from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
+from weaveipam.core.protocol.pool_labels import pack
 
 TABLE = {"name": "lan", "ranges": ["192.0.2.16/28"], "services": "local", "service_selector": "app=web"}
 
 
-def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
-    """
-    A Service pool is manual, has all its addresses, and is printed as it was written.
-
-    Because it is manual, daemons of earlier releases also keep pods out of it.
-    """
+def test_the_pool_has_all_its_addresses() -> None:
+    """A Service pool has all its addresses, and is printed as it was written."""
     pool = parse_pool(TABLE)
 
-    assert (pool.manual, pool.ranges[0].gateway, pool.ranges[0].excluded) == (True, None, ())
+    assert (pool.manual, pool.ranges[0].gateway, pool.ranges[0].excluded) == (False, None, ())
     assert pool_table(pool) == TABLE
     assert pool_table(apply_patch(pool, {"services": "remote"})) == {**TABLE, "services": "remote"}
 
@@ -53,7 +50,7 @@ def test_earlier_releases_can_read_announcers() -> None:
     """
     keys = {"announcer_selector": "zone in (a,b)", "announcer_interfaces": [f"bond{n}.*" for n in range(60)]}
     pool = parse_pool({**TABLE, **keys})
-    shown = {**TABLE, "labels": dict(pool.labels)}
+    shown = {**TABLE, "labels": dict(pack(pool).labels)}
 
     assert parse_pool(shown) == pool
     assert pool_table(pool) == {**TABLE, **keys}

@@ -17,14 +17,8 @@ from weaveipam.config.pool_definition import (
 from weaveipam.config.pool_settings import RANGE_SETTINGS, SETTINGS
 from weaveipam.config.pools import has_subnets
 from weaveipam.config.range_drafts import cidr_length, written_of
-from weaveipam.core.protocol.values import (
-    LAYER2_LABEL,
-    NO_ATTRIBUTES,
-    Attributes,
-    Pool,
-    PoolRange,
-    is_setting,
-)
+from weaveipam.core.protocol.pool_labels import LAYER2_LABEL
+from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange
 
 _POOL_LEVEL_SETTINGS = {key: setting for key, setting in SETTINGS.items() if setting not in RANGE_SETTINGS}
 
@@ -51,11 +45,8 @@ def pool_table(pool: Pool, *, subnets: bool | None = None) -> PoolDefinition:
             _range_entry(part, entry, subnets=subnets)
             for part, entry in zip(pool.ranges, gateways, strict=True)
         ],
-        "labels": {key: text for key, text in pool.labels if not is_setting(key)},
+        "labels": dict(pool.labels),
         "order": pool.order.name.lower(),
-        "manual": pool.manual and not pool.services,
-        "pod_selector": "" if pool.services else pool.pod_selector,
-        "service_selector": pool.pod_selector if pool.services else "",
         "per_node": [f"/{block.prefix_length}" for block in pool.per_node],
         "block_size": [f"/{block.prefix_length}" for block in pool.block_size],
         "preallocate": preallocated,

@@ -63,6 +63,11 @@ class Setting:
         """The name of the `Pool` attribute that holds the value."""
         return self.field or self.key
 
+    @property
+    def is_simple(self) -> bool:
+        """Whether `read` supports the setting's type."""
+        return self.type in {Type.SWITCH, Type.NUMBER, Type.TEXTS, Type.TEXT, Type.NAME, Type.SELECTOR}
+
     def read(self, table: Table) -> Any:
         """
         Returns the setting's value in a table, or its default if the key is absent.

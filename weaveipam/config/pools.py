@@ -21,27 +21,27 @@ from weaveipam.config.tables import Table
 from weaveipam.core.decisions.pool_change import POOLS_MAX, RANGES_MAX, clashes
 from weaveipam.core.protocol.fields import codec_of
 from weaveipam.core.protocol.nesting import PrefixKind
-from weaveipam.core.protocol.selectors import labels_problems
-from weaveipam.core.protocol.values import (
-    ANNOUNCERS_LABEL,
-    DEFAULT_NETWORK,
-    FAST_FAILOVER_LABEL,
-    INTERFACES_LABEL,
+from weaveipam.core.protocol.pool_labels import (
     LAYER2_LABEL,
     MASQUERADE_LABEL,
-    RESTRICTED_LABEL,
     SERVICES_LABEL,
-    Order,
-    Pool,
-    PoolRange,
-    Preallocation,
-    text_labels,
+    pack,
+    split_labels,
+    unpack,
 )
+from weaveipam.core.protocol.selectors import labels_problems
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, Order, Pool, PoolRange, Preallocation
 
 KEYS = tuple(SETTINGS)
 NON_SUBNET_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """The pool kinds that are not subnets. By default, they have no gateway and `set_aside` is off."""
-_NO_SERVICES = "the pool serves no Services. Add services, for example layer2"
+_SIMPLE_SETTINGS = tuple(
+    setting
+    for setting in SETTINGS.values()
+    if setting.is_simple and setting.attribute in Pool.__dataclass_fields__
+)
+_SERVICE_SETTINGS = ("service_selector", "announcer_selector", "announcer_interfaces", "fast_failover")
+"""The settings that only a Service pool can have."""
 
 
 def parse_pools(where: str, tables: Sequence[Mapping[str, Any]], problems: list[str]) -> tuple[Pool, ...]:
@@ -113,6 +113,7 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
             problems.append(str(error))
     if problems:
         raise ValueError("\n".join(problems))
+    pool = unpack(pack(pool))  # as the members will read it, if a label collides with a setting
     if current is not None and (hold := hold_of(current)):
         return with_held_blocks(with_hold(pool, hold), current.held_blocks)
     return pool
@@ -120,65 +121,59 @@ def parse_pool(values: Mapping[str, Any], current: Pool | None = None) -> Pool:
 
 def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
     """Returns the arguments for `Pool`. Fields that need no special handling are read from their setting."""
-    limit, kind = SETTINGS["limit"].read(table), SETTINGS["kind"].read(table)
+    exported, labels = _read_labels(table)
+    fields = {setting.attribute: setting.read(table) for setting in _SIMPLE_SETTINGS}
+    # Earlier releases export the settings that they do not know as the labels that store them.
+    fields |= {name: value for name, value in exported.items() if table.get(name) in (None, "", [])}
+    _check_services(table, fields)
+    _check_interfaces(table, fields["announcer_interfaces"])
     preallocated = _preallocated(table)
-    labels = _labels(table)
-    for_services = SERVICES_LABEL in dict(labels)
-    subnets = kind not in NON_SUBNET_KINDS and not for_services
+    subnets = fields["kind"] not in NON_SUBNET_KINDS and not fields["services"]
     ranges = read_ranges(
-        table, subnets=subnets, current=current, preallocated=preallocated.keys(), limit=limit
+        table, subnets=subnets, current=current, preallocated=preallocated.keys(), limit=fields["limit"]
     )
-    fields = {
-        "limit": limit,
-        "kind": kind,
-        "labels": labels,
+    return fields | {
+        "labels": tuple(sorted(labels.items())),
         "ranges": ranges,
-        "order": Order.__members__.get(SETTINGS["order"].read(table).upper()),
-        "manual": SETTINGS["manual"].read(table) or for_services,
+        "order": Order.__members__.get(fields["order"].upper()),
         "preallocations": _checked_preallocations(table, preallocated, ranges),
         "per_node": read_per_node(table, ranges),
         "block_size": read_block_size(table, ranges),
-        "pod_selector": _workload_selector(table, for_services=for_services),
-    }
-    simple_fields = Pool.__dataclass_fields__.keys() - fields.keys()
-    return fields | {
-        setting.attribute: setting.read(table)
-        for setting in SETTINGS.values()
-        if setting.attribute in simple_fields
     }
 
 
-def _labels(table: Table) -> tuple[tuple[str, str], ...]:
-    """Returns the pool's labels, including the reserved labels in which some settings are stored."""
-    labels = table.pairs("labels")
+def _read_labels(table: Table) -> tuple[dict[str, Any], dict[str, str]]:
+    """Returns the settings that a table has in the form of labels, and its other labels."""
+    labels = dict(table.pairs("labels"))
     for problem in labels_problems(labels):
         table.reject("labels", problem)
     # COMPAT(0.6.0, stored): that release exports the label like a user's, but only `services` sets the mode.
-    labels = {key: text for key, text in labels.items() if key != LAYER2_LABEL}
-    if mode := table.text("services") or labels.get(SERVICES_LABEL):
-        labels[SERVICES_LABEL] = mode
-        if mode == "layer2":
-            labels |= {SERVICES_LABEL: "local", LAYER2_LABEL: "true"}
-        services = SETTINGS["services"]
-        services.check_choice(table, mode)
-        if mode in services.choices and table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
-            table.reject("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
-    if (masquerade := SETTINGS["masquerade"].read(table)) is not None:
-        labels = {**labels, MASQUERADE_LABEL: "true" if masquerade else "false"}
-    if labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
+    labels.pop(LAYER2_LABEL, None)
+    if table.get("masquerade") is None and labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
         table.reject("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
-    if SETTINGS["restricted"].read(table):
-        labels = {**labels, RESTRICTED_LABEL: "true"}
-    if SETTINGS["fast_failover"].read(table):
-        labels = {**labels, FAST_FAILOVER_LABEL: "true"}
-        if SERVICES_LABEL not in labels:
-            table.reject("fast_failover", _NO_SERVICES)
-    return tuple(sorted(_with_announcers(table, labels).items()))
+    if isinstance(mode := table.get("services"), str) and mode:
+        labels[SERVICES_LABEL] = mode  # it determines which other labels are settings
+    return split_labels(labels)
 
 
-def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, str]:
-    """Returns the labels plus those that store which nodes and interfaces announce Service addresses."""
-    patterns = SETTINGS["announcer_interfaces"].read(table)
+def _check_services(table: Table, fields: Mapping[str, Any]) -> None:
+    """Rejects the settings that a pool cannot have, because it serves Services, or because it does not."""
+    mode = fields["services"]
+    if not mode:
+        for key in _SERVICE_SETTINGS:
+            if key in table and fields[key]:
+                table.reject(key, "the pool serves no Services. Add services, for example layer2")
+        return
+    if not table.get("services"):
+        SETTINGS["services"].check_choice(table, mode)
+    if mode in SETTINGS["services"].choices and table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
+        table.reject("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
+    if table.get("pod_selector"):
+        table.reject("pod_selector", "a pool for Services serves no pods. Write service_selector")
+
+
+def _check_interfaces(table: Table, patterns: Sequence[str]) -> None:
+    """Rejects each entry of `announcer_interfaces` that is not one regular expression."""
     for pattern in patterns:
         try:
             re.compile(pattern)
@@ -188,27 +183,6 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
             )
         if pattern.split() != [pattern]:
             table.reject("announcer_interfaces", f"expected one name in each entry, not {pattern!r}")
-    settings = {
-        "announcer_selector": (ANNOUNCERS_LABEL, SETTINGS["announcer_selector"].read(table)),
-        "announcer_interfaces": (INTERFACES_LABEL, " ".join(patterns)),
-    }
-    for key, (label, text) in settings.items():
-        if text and SERVICES_LABEL not in labels:
-            table.reject(key, _NO_SERVICES)
-        # COMPAT(0.1.0, stored): tables exported by that release have the encoded text in their labels.
-        if text:
-            other_labels = {name: value for name, value in labels.items() if not name.startswith(f"{label}.")}
-            labels = other_labels | text_labels(label, text)
-    return labels
-
-
-def _workload_selector(table: Table, *, for_services: bool) -> str:
-    """Returns `service_selector` for a pool that serves Services, and `pod_selector` for any other pool."""
-    if for_services and table.text("pod_selector"):
-        table.reject("pod_selector", "a pool for Services serves no pods. Write service_selector")
-    if not for_services and table.text("service_selector"):
-        table.reject("service_selector", _NO_SERVICES)
-    return str(SETTINGS["service_selector" if for_services else "pod_selector"].read(table))
 
 
 def has_subnets(pool: Pool) -> bool:

@@ -102,7 +102,7 @@ class RoutedPool(NamedTuple):
     masquerade: bool | None = None
     """Whether to masquerade the pool's traffic, or None to follow this node's configuration."""
     manual: bool = False
-    """Whether the pool serves only requests that specify it."""
+    """Whether no pod gets an address of the pool automatically, because it is manual or for Services."""
     reserved: frozenset[Prefix] = frozenset()
     """
     The reserved prefixes, whose addresses are allocated only to requests that specify them.

@@ -23,7 +23,6 @@ from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
     NAD_NAMESPACE_LABEL,
-    RESTRICTED_LABEL,
     Order,
     Pool,
     PoolRange,
@@ -88,7 +87,7 @@ def random_policies(pool: Pool, rng: Random) -> Pool:
 
 def make_restricted(pool: Pool) -> Pool:
     """Returns a copy of a pool whose selectors also apply to pods that request the pool by name."""
-    return replace(pool, labels=tuple(sorted((*pool.labels, (RESTRICTED_LABEL, "true")))))
+    return replace(pool, restricted=True)
 
 
 def make_derived(pool: Pool) -> Pool:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import fields
 from enum import Enum
 from hashlib import blake2b
 from typing import Any, get_args, get_origin, get_type_hints
 
 from weaveipam.core.protocol.codec import SCHEMA, WIRE_VERSION
+from weaveipam.core.protocol.fields import encoded_fields
 from weaveipam.core.protocol.messages.transfer import Need, RefusalReason
 
 SHAPES = {
@@ -38,7 +38,7 @@ def shape(hint: Any) -> str:
         return str(hint)
     if issubclass(hint, Enum):
         return f"{[member.value for member in hint if not any(member is it for it in NEVER_SENT)]}"
-    names = getattr(hint, "_fields", None) or [field.name for field in fields(hint)]  # type: ignore[arg-type]
+    names = getattr(hint, "_fields", None) or [field.name for field in encoded_fields(hint)]
     hints = get_type_hints(hint)
     return f"({', '.join(shape(hints[name]) for name in names)})"
 

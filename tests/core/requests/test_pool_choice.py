@@ -172,8 +172,7 @@ def test_a_refusal_does_not_list_all_pools() -> None:
 
 def test_a_pool_for_services_serves_no_pod() -> None:
     """A pod gets no address of a Service pool, even if it specifies the pool, its labels or an address."""
-    labels = (("tier", "gold"), ("weaveipam.io/services", "local"))
-    pools = Pools((pool("lan", 0, manual=True, labels=labels),), 0)
+    pools = Pools((pool("lan", 0, services="local", labels=(("tier", "gold"),)),), 0)
     pod = Allocate("k", subject=Subject("shop", "web"))
     wants = (Want(), Want(pools=("lan",)), Want(selector="tier=gold"), Want(Family.V4, within=(Range(1, 2),)))
 

@@ -11,7 +11,7 @@ from ring.space import RECENT_MAX
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.decisions import differences
 from weaveipam.core.protocol.records import Cooled
-from weaveipam.core.protocol.values import MANAGED_BY_LABEL, SERVICES_LABEL, Pool, RingId
+from weaveipam.core.protocol.values import MANAGED_BY_LABEL, Pool, RingId
 from weaveipam.core.state.pools import Pools, PoolSlice
 from weaveipam.core.state.reuse_order import ReuseOrder
 
@@ -88,7 +88,7 @@ def test_a_pod_pool_fills_its_large_ranges_first() -> None:
     "other",
     [
         POOL,
-        replace(PODS, labels=((SERVICES_LABEL, "local"),)),
+        replace(PODS, services="local"),
         replace(PODS, labels=((MANAGED_BY_LABEL, "claims"),)),
     ],
     ids=["manual", "services", "machines"],

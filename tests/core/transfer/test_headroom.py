@@ -15,7 +15,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.remote import GetReport, PoolCount
 from weaveipam.core.protocol.requests.settings import SetCordoned, SetNodeLabels
-from weaveipam.core.protocol.values import MANAGED_BY_LABEL, SERVICES_LABEL, BlockSize, Pool
+from weaveipam.core.protocol.values import MANAGED_BY_LABEL, BlockSize, Pool
 
 pytestmark = pytest.mark.slow
 
@@ -86,7 +86,7 @@ def test_late_daemons_gather_small_pieces_and_keep_them() -> None:
 @pytest.mark.parametrize(
     "settings",
     [
-        {"labels": ((SERVICES_LABEL, "local"),)},
+        {"services": "local"},
         {"labels": ((MANAGED_BY_LABEL, "claims"),)},
         {"ranges": pool("pods", "10.0.0.0/25").ranges},
     ],

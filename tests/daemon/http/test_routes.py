@@ -83,6 +83,7 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
                 "network": "default",
                 "ranges": [gateway],
                 "masquerade": None,
+                "services": None,
                 "manual": False,
                 "reserve": [],
             }

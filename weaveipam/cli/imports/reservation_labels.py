@@ -8,11 +8,11 @@ whereabouts has an entry for it, so the labels record just the exceptions.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from itertools import count, takewhile
 
 from ring.address import Family, Range, format_range, parse_range
 from weaveipam.cli.common import Failure
-from weaveipam.core.protocol.values import DIGEST_LABEL, text_labels
+from weaveipam.core.protocol.pool_labels import labelled_text, text_labels
+from weaveipam.core.protocol.values import DIGEST_LABEL
 
 KEPT = f"{DIGEST_LABEL}-kept"
 """The ranges with entries that the operator had reserved before the import."""
@@ -24,9 +24,8 @@ FINISHED = f"{DIGEST_LABEL}-finished"
 
 def read_ranges(labels: Mapping[str, str], key: str) -> list[tuple[Family, Range]]:
     """Returns the ranges that the labels store under a key. Raises `Failure` if they are malformed."""
-    digits = "".join(takewhile(bool, (labels.get(f"{key}.{number}", "") for number in count())))
     try:
-        return [parse_range(text) for text in bytes.fromhex(digits).decode().split()]
+        return [parse_range(text) for text in labelled_text(key, labels).split()]
     except ValueError:
         raise Failure(f"the pool labels {key}.* were edited. Restore or remove them") from None
 

@@ -27,15 +27,15 @@ from weaveipam.integrations.migration.metallb import Conversion
 from weaveipam.integrations.migration.range_index import RangeIndex
 
 GAP_COLUMNS = "object setting detail"
-_SETTINGS = {
-    "services": "services",
-    "namespace_selector": "namespace_selector",
-    "service_selector": "pod_selector",
-    "restricted": "restricted",
-    "announcer_selector": "announcer_selector",
-    "announcer_interfaces": "announcer_interfaces",
-}
-"""The pool settings that an import sets, each mapped to its attribute of `Pool`."""
+_SETTINGS = (
+    "services",
+    "namespace_selector",
+    "service_selector",
+    "restricted",
+    "announcer_selector",
+    "announcer_interfaces",
+)
+"""The pool settings that an import sets. Each is also a field of `Pool`."""
 
 
 class _ExistingPools:
@@ -146,7 +146,7 @@ def _compare(pool: Pool, imported: Pool, table: Mapping[str, Any]) -> tuple[str,
         options += [f"--exclude {text}" for text in table.get("exclude", ())]
         advice = f"To replace them: {command} {' '.join(options)}"
         return Outcome.FAILED, f"the pool of this name has other addresses. {advice}"
-    differing = [key for key, field in _SETTINGS.items() if getattr(pool, field) != getattr(imported, field)]
+    differing = [key for key in _SETTINGS if getattr(pool, key) != getattr(imported, key)]
     if any(
         _addresses_of(pool, version, excluded=True) != _addresses_of(imported, version, excluded=True)
         for version in Family

@@ -35,6 +35,8 @@ class RoutedPool(TypedDict):
     """The pool's `masquerade` setting, or null if it has none."""
     manual: bool
     """Whether the pool serves only requests that specify it."""
+    services: str | None
+    """The pool's `services` setting, or null if it is not a Service pool."""
 
 
 class MemberAddresses(TypedDict):

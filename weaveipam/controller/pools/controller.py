@@ -31,7 +31,7 @@ from weaveipam.controller.pools.spec import camel, object_name, pool_name, range
 from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_name_addresses
-from weaveipam.core.protocol.values import LAYER2_LABEL
+from weaveipam.core.protocol.pool_labels import LAYER2_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import Client, Object

@@ -28,7 +28,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.spec import addresses_in
 from weaveipam.controller.services.pledges import Pledger, Pledges
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES, SERVICES_LABEL
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_SERVICES
 from weaveipam.kube.client import CONFIG_MAPS, Object
 from weaveipam.kube.informer import Key, Source
 from weaveipam.kube.service_ledger import NAME, UNRECORDED, Ledger, shared_data
@@ -265,5 +265,4 @@ class ServiceLedger:
 
 def _holds_services(table: PoolDefinition) -> bool:
     """Returns whether daemons pledge a pool. This mirrors `Pool.holds_services` for a pool definition."""
-    labels = table.get("labels") or {}
-    return bool(table.get("services") or labels.get(SERVICES_LABEL)) or MANAGED_BY_SERVICES in labels.items()
+    return bool(table.get("services")) or MANAGED_BY_SERVICES in table.get("labels", {}).items()

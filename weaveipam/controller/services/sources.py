@@ -177,7 +177,7 @@ def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressS
         is_disabled=pool.disabled,
         is_restricted=pool.restricted,
         draining=draining or AddressSet(),
-        selectors=(pool.namespace_selector, pool.pod_selector),
+        selectors=(pool.namespace_selector, pool.service_selector or pool.pod_selector),
         preallocated={
             AddressRange(
                 preallocation.family, Range(preallocation.address, preallocation.address + 1)

@@ -46,7 +46,7 @@ def first_owners(
     groups = [((share,), [member]) for share, member in zip(shares, members, strict=False)]
     # The controller allocates from manual pools, in which each range belongs to one Kubernetes object. Split
     # every range among a few members, so that it stays usable if the controller's node fails.
-    owners_of_rest = members[: FIRST_OWNERS_MAX if pools and all(pool.manual for pool in pools) else 1]
+    owners_of_rest = members[: FIRST_OWNERS_MAX if pools and all(pool.is_opt_in for pool in pools) else 1]
     remaining_ranges = subtract(span.ranges, shares)
     divided = [part for part in remaining_ranges if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
     groups += [

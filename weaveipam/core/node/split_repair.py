@@ -138,7 +138,7 @@ def restoring_change(pool: Pool, config: ClusterConfig) -> Change:
     current = config.pool(name)
     ranges = [*_ranges_within(pool, added_ranges(config.pools, [pool])), *(current.ranges if current else ())]
     ranges.sort(key=lambda part: (part.family, part.range))
-    return ChangePool(name, current, Pool(name, pool.network, tuple(ranges), True, manual=pool.manual))
+    return ChangePool(name, current, Pool(name, pool.network, tuple(ranges), True, manual=pool.is_opt_in))
 
 
 def _ranges_within(pool: Pool, spans: Sequence[RingRanges]) -> list[PoolRange]:

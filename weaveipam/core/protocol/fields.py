@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import MISSING, fields, is_dataclass
+from dataclasses import MISSING, Field, fields, is_dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
 from types import UnionType
@@ -20,7 +20,7 @@ from typing import Annotated, Any, NamedTuple, Union, cast, get_args, get_origin
 
 from ring.limits import Address, Between
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol import runs, values
+from weaveipam.core.protocol import pool_labels, runs, values
 from weaveipam.core.protocol.field_flags import Flag, Since
 from weaveipam.core.protocol.messages import membership
 
@@ -401,10 +401,30 @@ def versions_of(*classes: type) -> dict[str, int]:
 @cache
 def codec_of(cls: type, style: Style = FULL) -> Codec:
     """Returns the codec for a dataclass or named tuple."""
+    codec = _fields_codec(cls, style)
+    if cls is values.Pool:
+        encode, decode, _ = codec
+        return Codec(lambda pool: encode(_packed(pool)), lambda raw: pool_labels.unpack(decode(raw)))
+    return _cached(cls, codec) if cls in _INTERNED else codec
+
+
+def _packed(value: object) -> object:
+    """Packs a pool. Any other value is returned unchanged, so that the codec rejects it."""
+    return pool_labels.pack(value) if type(value) is values.Pool else value
+
+
+def encoded_fields(cls: type) -> list[Field[Any]]:
+    """Returns the fields of a dataclass that its array has, in their order."""
+    in_labels = pool_labels.FIELDS if cls is values.Pool else ()
+    return [field for field in fields(cls) if field.name not in in_labels]
+
+
+def _fields_codec(cls: type, style: Style) -> Codec:
+    """Returns the codec that converts a dataclass or named tuple to the array of its fields."""
     hints = _hints(cls)
     if is_dataclass(cls):
-        names = [field.name for field in fields(cls)]
-        defaults = {field.name: field.default for field in fields(cls) if field.default is not MISSING}
+        names = [field.name for field in encoded_fields(cls)]
+        defaults = {it.name: it.default for it in encoded_fields(cls) if it.default is not MISSING}
     else:
         names = list(hints)
         defaults = getattr(cls, "_field_defaults", {})
@@ -413,7 +433,7 @@ def codec_of(cls: type, style: Style = FULL) -> Codec:
     omits_only_optional_tail = required <= len(encoded_names) and encoded_names == names[: len(encoded_names)]
     assert omits_only_optional_tail, (
         f"{cls.__name__}: this encoding omits {[name for name in names if name not in encoded_names]}, so "
-        "those fields must be last and have defaults. Store a new pool setting in a label instead"
+        "those fields must be last and have defaults. List a new pool setting in pool_labels instead"
     )
     parts = [_codec(hints[name], f"{cls.__name__}.{name}", style) for name in encoded_names]
     codec = _array(cls, parts, required, cls.__name__, encoded_names)
@@ -429,7 +449,7 @@ def codec_of(cls: type, style: Style = FULL) -> Codec:
     ]
     if omitted_needed:
         codec = _requiring_defaults(cls, codec, {name: defaults[name] for name in omitted_needed})
-    return _cached(cls, codec) if cls in _INTERNED else codec
+    return codec
 
 
 def _array(cls: type, parts: Sequence[Codec], required: int, where: str, names: Sequence[str] = ()) -> Codec:

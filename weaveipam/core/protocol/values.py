@@ -184,63 +184,12 @@ def is_default(part: PoolRange) -> bool:
     return bool(meeting(part.reserved, Range(part.gateway, part.gateway + 1)))
 
 
-SERVICES_LABEL = "weaveipam.io/services"
-"""
-The label that marks a pool for Kubernetes Services. Its value specifies how nodes announce addresses.
-
-A Service pool is `manual`, which keeps pods out of it, and its `pod_selector` selects Services.
-"""
-LAYER2_LABEL = "weaveipam.io/layer2"
-"""
-If `true`, and `SERVICES_LABEL` is `local`, the pool's mode is `layer2`.
-
-COMPAT(0.6.0, stored): that release does not announce an unknown mode, but announces such a pool as `local`.
-"""
-MASQUERADE_LABEL = "weaveipam.io/masquerade"
-"""Whether traffic from a pool's pods to other networks is masqueraded: `true` or `false`."""
-ANNOUNCERS_LABEL = "weaveipam.io/announcer-selector"
-"""The canonical selector for the nodes that announce a pool's addresses. It is stored with `text_labels`."""
-INTERFACES_LABEL = "weaveipam.io/announcer-interfaces"
-"""
-Space-separated regular expressions for the interfaces on which a pool's addresses are announced.
-
-Each expression must match a whole interface name. The value is stored with `text_labels`.
-"""
-FAST_FAILOVER_LABEL = "weaveipam.io/fast-failover"
-"""If `true`, a pool's addresses fail over when their node has not responded for half a second."""
-RESTRICTED_LABEL = "weaveipam.io/restricted"
-"""If `true`, a pool's selectors also apply to pods and Services that request the pool or its addresses."""
 BY_NAME_LABEL = "weaveipam.io/pool"
 """
 A virtual label that every Service has when it requests a pool explicitly.
 
 A pool whose selector requires this label is therefore never assigned automatically.
 """
-_DIGITS_PER_LABEL = 62
-"""The number of hexadecimal digits that `text_labels` stores in each label."""
-
-
-def is_setting(key: str) -> bool:
-    """Returns whether a label stores a pool setting. Daemons that predate the setting preserve labels."""
-    is_text = key.rpartition(".")[0] in {ANNOUNCERS_LABEL, INTERFACES_LABEL}
-    simple_keys = {SERVICES_LABEL, LAYER2_LABEL, MASQUERADE_LABEL, FAST_FAILOVER_LABEL, RESTRICTED_LABEL}
-    return is_text or key in simple_keys
-
-
-def text_labels(key: str, text: str) -> dict[str, str]:
-    """
-    Encodes arbitrary text as hexadecimal digits in the labels `KEY.0`, `KEY.1` and so on.
-
-    COMPAT(0.1.0, stored): the encoding dates from controllers that accepted only valid label values.
-
-    >>> text_labels("k", "a=b")
-    {'k.0': '613d62'}
-    """
-    digits = text.encode().hex()
-    return {
-        f"{key}.{offset // _DIGITS_PER_LABEL}": digits[offset : offset + _DIGITS_PER_LABEL]
-        for offset in range(0, len(digits), _DIGITS_PER_LABEL)
-    }
 
 
 class Order(IntEnum):
@@ -323,7 +272,7 @@ class Pool:
     """The labels by which requests select pools, sorted by name."""
     order: Order = Order.SPREAD
     manual: bool = False
-    """Whether the pool is used only for requests that specify it by name or by selector."""
+    """Whether the pool serves only the clients that specify it, or one of its addresses."""
     node_selector: str = ""
     """
     A label selector for the nodes that the pool serves, unless a request specifies the pool.
@@ -376,12 +325,30 @@ class Pool:
     A node prefers its own earlier block, and avoids those of other nodes, but this field never determines an
     owner. COMPAT(0.4.0, stored): that release has stored pools without the field, so `==` ignores it.
     """
+    # The codec stores the remaining fields in labels. See `pool_labels`.
+    services: str = ""
+    """
+    How nodes announce the addresses of a Service pool, or empty if this is not a Service pool.
+
+    It is one of the choices of the setting `services`, or a mode of a later release.
+    """
+    service_selector: str = ""
+    """In a Service pool, which has no `pod_selector`, the selector for the Services that it serves."""
+    restricted: bool = False
+    """Whether the selectors also apply to pods and Services that request the pool or its addresses."""
+    masquerade: bool | None = None
+    """Whether traffic from the pool's pods to other networks is masqueraded. If None, each node decides."""
+    fast_failover: bool = False
+    """Whether the addresses of Services fail over when their node has not responded for half a second."""
+    announcer_selector: str = ""
+    """The selector for the nodes that announce the addresses. If it is empty, `node_selector` applies."""
+    announcer_interfaces: tuple[str, ...] = ()
+    """Regular expressions for the whole names of the announcing interfaces. By default, all interfaces."""
 
     @property
-    def services(self) -> str:
-        """The mode in which nodes announce the addresses, or empty if this is not a Service pool."""
-        mode = self.label(SERVICES_LABEL)
-        return "layer2" if mode == "local" and self.label(LAYER2_LABEL) == "true" else mode
+    def is_opt_in(self) -> bool:
+        """Whether pods and API clients never get an address from the pool unless they specify it."""
+        return self.manual or bool(self.services)
 
     @property
     def holds_services(self) -> bool:
@@ -394,31 +361,6 @@ class Pool:
         return self.label(MANAGED_BY_LABEL) == "claims"
 
     @property
-    def masquerade(self) -> bool | None:
-        """The value of `MASQUERADE_LABEL`, or None if each node's configuration decides."""
-        return {"true": True, "false": False}.get(self.label(MASQUERADE_LABEL))
-
-    @property
-    def announcer_selector(self) -> str:
-        """The selector in `ANNOUNCERS_LABEL`. If it is empty, `node_selector` chooses the announcers."""
-        return self._text(ANNOUNCERS_LABEL)
-
-    @property
-    def announcer_interfaces(self) -> tuple[str, ...]:
-        """The regular expressions in `INTERFACES_LABEL`. If there are none, all interfaces are eligible."""
-        return tuple(self._text(INTERFACES_LABEL).split())
-
-    @property
-    def fast_failover(self) -> bool:
-        """Whether `FAST_FAILOVER_LABEL` is `true`."""
-        return self.label(FAST_FAILOVER_LABEL) == "true"
-
-    @property
-    def restricted(self) -> bool:
-        """Whether `RESTRICTED_LABEL` is `true`."""
-        return self.label(RESTRICTED_LABEL) == "true"
-
-    @property
     def is_derived(self) -> bool:
         """Whether the controller derives the pool's ranges from NADs. See `NAD_NAMESPACE_LABEL`."""
         return self.manual and not self.services and bool(self.label(NAD_NAMESPACE_LABEL))
@@ -426,15 +368,6 @@ class Pool:
     def label(self, key: str) -> str:
         """Returns the value of a label, or an empty string if the pool does not have it."""
         return next((text for name, text in self.labels if name == key), "")
-
-    def _text(self, key: str) -> str:
-        """Decodes the text that `text_labels` has stored. Returns an empty string if it is corrupt."""
-        labels = dict(self.labels)
-        digits = "".join(labels.get(f"{key}.{number}", "") for number in range(len(labels)))
-        try:
-            return bytes.fromhex(digits).decode()
-        except ValueError:
-            return ""
 
 
 def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) -> bool:

@@ -213,7 +213,7 @@ def _implied_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozens
     whole range. Otherwise a pod network's subnet would take addresses that an administrator has reserved for
     machines.
     """
-    manual = [pool for pool in _overlapping(request.network, want, pools) if pool.manual]
+    manual = [pool for pool in _overlapping(request.network, want, pools) if pool.is_opt_in]
     is_covered = not _addresses_outside(manual, want)
 
     def is_implied(pool: Pool) -> bool:
@@ -279,7 +279,7 @@ def _selecting_pools(
     # Explain pools with selectors first, because a manual pool is rarely meant for a request that does not
     # name it.
     relevant_pools = sorted(
-        (name for name in reasons if name in related), key=lambda name: pools[name].manual
+        (name for name in reasons if name in related), key=lambda name: pools[name].is_opt_in
     )
     explanations = [f"{name} {reasons[name]}" for name in relevant_pools[:EXPLAINED_MAX]]
     more = (
@@ -317,7 +317,7 @@ def has_selectors(pool: Pool) -> bool:
 
 
 def _selectors(pool: Pool) -> tuple[str, str, str]:
-    return pool.node_selector, pool.namespace_selector, pool.pod_selector
+    return pool.node_selector, pool.namespace_selector, pool.service_selector or pool.pod_selector
 
 
 def _label_sets(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, ...]:
@@ -342,7 +342,7 @@ def _why_pool_unsuitable(pool: Pool, in_range: Collection[str], label_sets: Iter
 
     `in_range` is the result of `_implied_by_ranges` for that want.
     """
-    if pool.manual and pool.name not in in_range:
+    if pool.is_opt_in and pool.name not in in_range:
         return "serves only requests that specify it"
     return _why_selectors_mismatch(pool, label_sets)
 

@@ -485,6 +485,7 @@ def _routed_pool(pool: Pool) -> responses.RoutedPool:
         "reserve": reserve,
         "masquerade": pool.masquerade,
         "manual": pool.manual,
+        "services": pool.services or None,
     }
 
 

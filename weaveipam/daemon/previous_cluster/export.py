@@ -164,7 +164,8 @@ def _fit_pool(pool: Pool, configured: Sequence[Pool]) -> Pool | None:
         return None
     if any(other.name == pool.name and other.ranges != pool.ranges for other in configured):
         # Make the renamed pool manual, so that new pods do not get addresses from the previous CIDR.
-        return replace(pool, name=pool.name[: NAME_CHARACTERS_MAX - len(_RENAMED)] + _RENAMED, manual=True)
+        name = pool.name[: NAME_CHARACTERS_MAX - len(_RENAMED)] + _RENAMED
+        return replace(pool, name=name, manual=pool.manual or not pool.services)
     return pool
 
 

@@ -304,7 +304,7 @@ def _parse_pool(document: responses.RoutedPool) -> RoutedPool:
         document["name"],
         _parse_prefixes(part["range"] for part in document["ranges"]),
         document.get("masquerade"),
-        document.get("manual", False),
+        bool(document.get("manual") or document.get("services")),
         frozenset(_parse_prefixes(document.get("reserve", ()))),
     )
 

@@ -1,0 +1,164 @@
+"""
+Packs the newer settings of a pool into its labels, for the wire and the disk.
+
+A daemon drops a field that its release does not know, but preserves every label. So the fields in `FIELDS`
+are not encoded as fields: the codec calls `pack` before it encodes a pool, and `unpack` after it has decoded
+one. No other code sees a packed pool.
+
+Members compare digests of their encoded pools, so `pack` must restore exactly what `unpack` was given. A
+label therefore becomes a field only if that field would be written in the same way. Any other label, such as
+one with a value from a later release, stays among the pool's labels.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from itertools import count, takewhile
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from weaveipam.core.protocol.values import Pool
+
+SERVICES_LABEL = "weaveipam.io/services"
+"""The label that stores `Pool.services`."""
+LAYER2_LABEL = "weaveipam.io/layer2"
+"""
+If `true`, and `SERVICES_LABEL` is `local`, the pool's mode is `layer2`.
+
+COMPAT(0.6.0, stored): that release does not announce an unknown mode, but announces such a pool as `local`.
+"""
+MASQUERADE_LABEL = "weaveipam.io/masquerade"
+"""The label that stores `Pool.masquerade`."""
+_DIGITS_PER_LABEL = 62
+
+
+def text_labels(key: str, text: str) -> dict[str, str]:
+    """
+    Encodes arbitrary text as hexadecimal digits in the labels `KEY.0`, `KEY.1` and so on.
+
+    COMPAT(0.1.0, stored): the encoding dates from controllers that accepted only valid label values.
+
+    >>> text_labels("k", "a=b")
+    {'k.0': '613d62'}
+    """
+    digits = text.encode().hex()
+    return {
+        f"{key}.{offset // _DIGITS_PER_LABEL}": digits[offset : offset + _DIGITS_PER_LABEL]
+        for offset in range(0, len(digits), _DIGITS_PER_LABEL)
+    }
+
+
+def labelled_text(key: str, labels: Mapping[str, str]) -> str:
+    """Decodes the text that `text_labels` has stored under a key. Raises ValueError if it is corrupt."""
+    digits = takewhile(bool, (labels.get(f"{key}.{number}", "") for number in count()))
+    return bytes.fromhex("".join(digits)).decode()
+
+
+class _Format(NamedTuple):
+    """How one field is stored."""
+
+    write: Callable[[Any], Mapping[str, str]]
+    """Returns the labels for a value that is not the field's default."""
+    read: Callable[[Mapping[str, str]], Any]
+    """Returns the value in a pool's labels, or the field's default if they have none."""
+
+
+def _switch(key: str, *, default: bool | None = False) -> _Format:
+    values = {"true": True, "false": False}
+    return _Format(
+        lambda value: {key: "true" if value else "false"},
+        lambda labels: values.get(labels.get(key, ""), default),
+    )
+
+
+def _text(key: str) -> _Format:
+    def read(labels: Mapping[str, str]) -> str:
+        try:
+            return labelled_text(key, labels)
+        except ValueError:
+            return ""
+
+    return _Format(lambda text: text_labels(key, text), read)
+
+
+def _words(key: str) -> _Format:
+    text = _text(key)
+    return _Format(lambda words: text.write(" ".join(words)), lambda labels: tuple(text.read(labels).split()))
+
+
+def _write_mode(mode: str) -> dict[str, str]:
+    if mode == "layer2":
+        return {SERVICES_LABEL: "local", LAYER2_LABEL: "true"}
+    return {SERVICES_LABEL: mode}
+
+
+def _read_mode(labels: Mapping[str, str]) -> str:
+    mode = labels.get(SERVICES_LABEL, "")
+    if mode == "local" and labels.get(LAYER2_LABEL) == "true":
+        return "layer2"
+    return mode
+
+
+_FORMATS: Mapping[str, _Format] = {
+    "services": _Format(_write_mode, _read_mode),
+    "restricted": _switch("weaveipam.io/restricted"),
+    "masquerade": _switch(MASQUERADE_LABEL, default=None),
+    "fast_failover": _switch("weaveipam.io/fast-failover"),
+    "announcer_selector": _text("weaveipam.io/announcer-selector"),
+    "announcer_interfaces": _words("weaveipam.io/announcer-interfaces"),
+}
+"""The format of each field that is stored in labels. A new setting needs only a row here."""
+_SERVICE_FORMATS = {**_FORMATS, "manual": _switch("weaveipam.io/manual")}
+"""
+The formats for a Service pool.
+
+Such a pool is encoded with `manual` set, because earlier releases keep pods out of it in that way, and with
+its `service_selector` in place of `pod_selector`. So its own `manual` needs a label.
+"""
+
+FIELDS = (*_FORMATS, "service_selector")
+"""The fields of `Pool` that the codec omits."""
+_DEFAULTS = {name: Pool.__dataclass_fields__[name].default for name in (*FIELDS, "manual")}
+_read_fields = attrgetter(*FIELDS)
+_UNSET = tuple(_DEFAULTS[name] for name in FIELDS)
+
+
+def pack(pool: Pool) -> Pool:
+    """Returns the pool as it is encoded, in which all `FIELDS` have their defaults."""
+    if _read_fields(pool) == _UNSET:
+        return pool
+    labels = dict(pool.labels)
+    for name, form in (_SERVICE_FORMATS if pool.services else _FORMATS).items():
+        if (value := getattr(pool, name)) != _DEFAULTS[name]:
+            labels |= form.write(value)
+    fields: dict[str, Any] = {name: _DEFAULTS[name] for name in FIELDS}
+    if pool.services:
+        fields |= {"manual": True, "pod_selector": pool.service_selector}
+    return replace(pool, labels=tuple(sorted(labels.items())), **fields)
+
+
+def unpack(packed: Pool) -> Pool:
+    """Returns the pool for which `pack` returns `packed`."""
+    if not packed.labels:
+        return packed
+    fields, labels = split_labels(dict(packed.labels))
+    if not fields:
+        return packed
+    if "services" in fields:
+        fields = {"manual": False, "pod_selector": "", "service_selector": packed.pod_selector, **fields}
+    pool = replace(packed, labels=tuple(labels.items()), **fields)
+    return pool if pack(pool) == packed else packed
+
+
+def split_labels(labels: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
+    """Returns the fields that labels store, by name, and the remaining labels."""
+    fields: dict[str, Any] = {}
+    remaining = dict(labels)
+    for name, form in (_SERVICE_FORMATS if _read_mode(labels) else _FORMATS).items():
+        value = form.read(labels)
+        if value != _DEFAULTS[name]:
+            fields[name] = value
+            for key in form.write(value):
+                remaining.pop(key, None)
+    return fields, remaining

@@ -557,6 +557,59 @@ def test_warnings(asks: Object, expected: list[str]) -> None:
     assert [note.reason for note in cluster.plan.notes] == expected
 
 
+PUBLIC = {"name": "public", "ranges": "10.1.0.1-10.1.0.2", "services": "local"}
+FOR_SHOP = {**PUBLIC, "restricted": True, "namespace_selector": "team=shop"}
+
+
+def test_a_manual_pool_serves_only_the_services_that_request_it() -> None:
+    """A Service gets an address of a manual pool by name or as a static IP, but never automatically."""
+    cluster = Cluster([{**PUBLIC, "manual": True}])
+
+    assert cluster.apply("a", {}) == "NoPool"
+    assert cluster.apply("b", {"addresses": "10.1.0.2"}) == "10.1.0.2"
+    assert cluster.apply("c", {"weaveipam.io/pools": "public"}) == "10.1.0.1"
+
+
+def test_a_service_withholds_only_addresses_that_it_may_have() -> None:
+    """A Service that nobody serves withholds a restricted address only while its namespace is selected."""
+    cluster = Cluster([FOR_SHOP])
+    cluster.state.namespaces = {"guest": {}}
+    table, ip = cluster.state.table, AddressRange.of("10.1.0.1")
+    spec = {"type": "LoadBalancer", "loadBalancerClass": "example.com/other", "loadBalancerIP": "10.1.0.1"}
+    table.note(
+        ("guest", "a"),
+        Service(reduce_service({"metadata": {"namespace": "guest", "name": "a"}, "spec": spec})),
+    )
+    assert not table.is_withheld(ip)
+
+    cluster.use([PUBLIC])
+    assert table.is_withheld(ip)
+    cluster.use([FOR_SHOP])
+    assert not table.is_withheld(ip)
+    cluster.state.namespaces["guest"] = {"team": "shop"}
+    table.review("guest")
+    assert table.is_withheld(ip)
+
+
+def test_a_group_does_not_bypass_a_restricted_pool() -> None:
+    """A group that overlaps a restricted pool assigns those addresses only to the pool's Services."""
+    cluster = Cluster([FOR_SHOP], default=ranges("10.1.0.1-10.1.0.3"))
+    cluster.state.namespaces = {"shop": {"team": "shop"}, "guest": {}}
+
+    assert cluster.apply("a", {"namespace": "guest", "addresses": "10.1.0.1"}) == "PoolRestricted"
+    assert cluster.apply("b", {"namespace": "guest"}) == "10.1.0.3"
+    assert cluster.apply("c", {"namespace": "guest"}) == "PoolRestricted"
+    assert cluster.apply("d", {"service-group": "default"}) == "10.1.0.1"
+
+
+def test_a_pool_does_not_bypass_an_enforced_group() -> None:
+    """A pool that overlaps a group with `enforceNamespaces` keeps those addresses from other namespaces."""
+    team = {**ranges("10.1.0.1-10.1.0.1"), "namespaces": ["team"], "enforceNamespaces": True}
+    cluster = Cluster([PUBLIC], team=team)
+
+    assert [cluster.apply(name, {}) for name in "ab"] == ["10.1.0.2", "NamespaceDenied"]
+
+
 def test_a_restricted_pool_serves_only_the_services_that_it_selects() -> None:
     """A rejected Service blocks no address, and one of an unknown namespace waits."""
     pool = {"name": "public", "ranges": "10.1.0.1-10.1.0.2", "services": "local", "restricted": True}

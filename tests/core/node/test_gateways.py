@@ -14,6 +14,7 @@ from weaveipam.core.protocol.requests.allocation import (
     Gateways,
     GetAllocations,
     Release,
+    Subject,
     Want,
 )
 
@@ -50,6 +51,21 @@ def test_a_gateway_is_not_allocated(
     assert sorted(others) == [[f"10.0.0.{i}"] for i in (0, 2, 3, 4, 5, 6, 7)]
     assert kept(one) == ["gateway/net/10.0.0.1"]
     assert [Reason.EXHAUSTED] * 2 == [refusal.reason for refusal in refusals]
+
+
+@pytest.mark.parametrize(("namespace", "expected"), [("shop", ["gateway/net/10.0.0.1"]), ("guest", [])])
+def test_a_gateway_takes_only_an_address_that_its_pod_may_have(
+    cluster: MakeCluster, make_pool: MakePool, namespace: str, expected: list[str]
+) -> None:
+    """The gateway in a tenant's network configuration takes nothing from another team's restricted pool."""
+    selector = "kubernetes.io/metadata.name=shop"
+    shop = replace(make_pool("shop", "10.0.0.0/29"), restricted=True, namespace_selector=selector)
+    one = cluster()
+    one.add("a", seeds="a", pools=(make_pool("pods", "10.1.0.0/29"), shop))
+
+    given(one, "k", Allocate("k", gateways=NAMED, subject=Subject(namespace, "web")))
+
+    assert kept(one) == expected
 
 
 def test_a_request_for_a_gateway_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:

@@ -9,7 +9,7 @@ import pytest
 from ring.address import Family, Range
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
-from weaveipam.core.protocol.values import Pool, PoolRange
+from weaveipam.core.protocol.values import MANAGED_BY_SERVICES, Pool, PoolRange
 from weaveipam.core.requests.pool_choice import candidates
 from weaveipam.core.state.pools import Pools
 
@@ -170,9 +170,17 @@ def test_a_refusal_does_not_list_all_pools() -> None:
     assert "m2" not in refusal.detail
 
 
-def test_a_pool_for_services_serves_no_pod() -> None:
-    """A pod gets no address of a Service pool, even if it specifies the pool, its labels or an address."""
-    pools = Pools((pool("lan", 0, services="local", labels=(("tier", "gold"),)),), 0)
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"services": "local", "labels": (("tier", "gold"),)},
+        {"manual": True, "labels": (("tier", "gold"), MANAGED_BY_SERVICES)},
+    ],
+    ids=["pool", "groups"],
+)
+def test_a_pool_for_services_serves_no_pod(settings: dict[str, object]) -> None:
+    """A pod gets no address that is for Services, even if it specifies the pool, its labels or an address."""
+    pools = Pools((pool("lan", 0, **settings),), 0)
     pod = Allocate("k", subject=Subject("shop", "web"))
     wants = (Want(), Want(pools=("lan",)), Want(selector="tier=gold"), Want(Family.V4, within=(Range(1, 2),)))
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from urllib.parse import quote
 
 from ring.address import Family, Range
@@ -111,6 +112,10 @@ class AddressTable:
         Both indexes are filled before the first reconciliation, so that a Service which is reconciled early
         cannot take an address that a later one needs.
         """
+        self.may_withhold: Callable[[Service, AddressRange], bool] = lambda _service, _ip: True
+        """Returns whether a Service may enter these indexes for an address. Call `review` if that changes."""
+        self._interested: dict[str, dict[Key, Service]] = {}
+        """The Services that request or remember addresses, by namespace."""
         self._wake = wake
         self._on_unused = unused
         self._offers: dict[Key, tuple[AddressRange, ...]] = {}
@@ -131,6 +136,13 @@ class AddressTable:
                     subrange.free_list.hold(ip)
                     subrange.used += is_used
         self._protect_nodes()
+        for namespace in list(self._interested):
+            self.review(namespace)
+
+    def review(self, namespace: str) -> None:
+        """Decides again which addresses the Services of a namespace withhold from others."""
+        for key, service in list(self._interested.get(namespace, {}).items()):
+            self._note_interests(key, service)
 
     def users(self, ip: AddressRange) -> Mapping[Key, Service]:
         """Returns the Services that have an address in their status or as an offer."""
@@ -168,9 +180,7 @@ class AddressTable:
             if offers:
                 self._offers[key] = tuple(offers)
             self._update_users(service, new, 1)
-        changed = self.requested.replace(key, service.requested if service else ())
-        for ip in changed | self.remembered.replace(key, service.remembered if service else ()):
-            self._update(ip)
+        self._note_interests(key, service)
         is_sharing_unchanged = before and service and _sharing_fields(before) == _sharing_fields(service)
         for ip in {**old, **new}:
             if not (is_sharing_unchanged and ip in old and ip in new):
@@ -178,6 +188,25 @@ class AddressTable:
                 self._wake(topics.address(ip))
                 for state in filter(None, (before, service)):
                     self._wake(topics.sharing(state.sharing_key))
+
+    def _note_interests(self, key: Key, service: Service | None) -> None:
+        """Withholds the addresses that a Service wants and may have, in place of those it wanted before."""
+        requested: list[AddressRange] = []
+        remembered: list[AddressRange] = []
+        interested = self._interested.setdefault(key[0], {})
+        interested.pop(key, None)
+        if service:
+            requested = [
+                *service.external_ips,
+                *filter(partial(self.may_withhold, service), service.requested),
+            ]
+            remembered = [*filter(partial(self.may_withhold, service), service.previous)]
+            if service.requested or service.previous:
+                interested[key] = service
+        if not interested:
+            del self._interested[key[0]]
+        for ip in self.requested.replace(key, requested) | self.remembered.replace(key, remembered):
+            self._update(ip)
 
     def note_allocation(self, ip: AddressRange, key: str | None) -> None:
         """Records the key under which the daemons have allocated an address. None means it was released."""

@@ -21,12 +21,12 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from ring.address import Family, meeting, parse_cidr
-from weaveipam.controller.address_set import AddressSet
+from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.allocations import UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable
-from weaveipam.controller.services.catalog import Catalog, WaitError, drop_restricted
+from weaveipam.controller.services.catalog import STARTING, Catalog, WaitError
 from weaveipam.controller.services.service import (
     ADDRESSES,
     ALLOCATED_FROM,
@@ -58,6 +58,20 @@ class ClusterState:
     """The addresses of each ready node."""
     unavailable: UnavailableAddresses = field(default=UnavailableAddresses(AddressSet()))
     """The addresses that the daemons cannot allocate at the moment."""
+
+    def __post_init__(self) -> None:
+        self.table.may_withhold = self._may_withhold
+
+    def _may_withhold(self, service: Service, ip: AddressRange) -> bool:
+        """Returns whether a Service may keep an address from others, because it might get that address."""
+        namespace = self.namespaces.get(service.key[0])
+        try:
+            self.catalog.check_address(ip, service, namespace)
+            if source := self.catalog.source_of(ip, service):
+                self.catalog.permitted([source], service, namespace)
+        except WaitError as error:
+            return error.event.reason == STARTING
+        return True
 
     def is_unavailable(self, ip: AddressRange) -> bool:
         """Returns whether the daemons are currently unable to allocate an address."""
@@ -187,6 +201,7 @@ class _Decision:
         self._table = state.table
         self._plan = ServicePlan(addresses={})
         self._families = service.families
+        self._namespace = state.namespaces.get(service.key[0])
 
     def make(self) -> ServicePlan:
         service, plan = self._service, self._plan
@@ -223,7 +238,8 @@ class _Decision:
         missing = {ip: self._state.catalog.source_of(ip, service) for ip in requested if ip not in current}
         for ip, source in missing.items():
             if source:
-                self._check_available(ip, self._state.catalog.permitted(source, service))
+                self._permitted(source)
+                self._check_available(ip, source)
                 plan.addresses[ip] = source
         if without_source := [ip for ip, source in missing.items() if source is None]:
             self._request_from_ipam(self._external_group_for(without_source[0]), addresses=without_source)
@@ -257,8 +273,7 @@ class _Decision:
         service, source = self._service, next(iter(self._plan.addresses.values()), None)
         if service.names or not source or all(it.family is not family for it in source.subranges):
             return self._candidates()
-        labels = self._state.namespaces.get(service.key[0])
-        return drop_restricted([self._state.catalog.permitted(source, service)], service, labels)
+        return self._permitted(source)
 
     def _requested_addresses(self) -> list[AddressRange]:
         """Returns the addresses that the Service requests, omitting those of other IP families."""
@@ -287,8 +302,7 @@ class _Decision:
 
     def _check_available(self, ip: AddressRange, source: AddressSource) -> None:
         """Raises `WaitError` unless the Service can get an address from this source now."""
-        self._state.catalog.check_address(ip, self._service)
-        drop_restricted([source], self._service, self._state.namespaces.get(self._service.key[0]))
+        self._state.catalog.check_address(ip, self._service, self._namespace)
         if source.is_disabled:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
         if role := self._table.in_use.get(ip):
@@ -318,11 +332,7 @@ class _Decision:
             return
         # A Service that has addresses stays in its group, even if that group is no longer the default.
         stays_in_group = current_source and current_source.kind == "group" and not service.request_changed
-        sources: Sequence[AddressSource]
-        if current_source and stays_in_group:
-            sources = [self._state.catalog.permitted(current_source, service)]
-        else:
-            sources = self._candidates()
+        sources = self._permitted(current_source) if current_source and stays_in_group else self._candidates()
         is_multi = self._is_multi_pool(sources[0])
         if service.request_changed:
             plan.addresses = self._still_matching(current, sources, is_multi=is_multi)
@@ -341,8 +351,16 @@ class _Decision:
             self._add_one(service.fallback_families, sources)
 
     def _candidates(self) -> Sequence[AddressSource]:
-        labels = self._state.namespaces.get(self._service.key[0])
-        return self._state.catalog.candidates(self._service, labels, self._plan.notes)
+        return self._state.catalog.candidates(self._service, self._namespace, self._plan.notes)
+
+    def _permitted(self, source: AddressSource) -> Sequence[AddressSource]:
+        """Returns a list of this source alone, or raises `WaitError` if the Service may not use it."""
+        return self._state.catalog.permitted([source], self._service, self._namespace)
+
+    def _forbidden(self, source: AddressSource) -> AddressSet:
+        """Returns the addresses that an overlapping group or pool keeps from the Service."""
+        guards = self._state.catalog.forbidden(source, self._service, self._namespace)
+        return union_of(*(guard.addresses() for guard in guards))
 
     def _is_multi_pool(self, source: AddressSource) -> bool:
         """Returns whether the Service gets an address from every range. Its annotation takes priority."""
@@ -400,7 +418,10 @@ class _Decision:
         if source is None or subrange is None:
             return False
         users = self._table.users(ip).values()
-        is_claimed = any(ip in user.requested or source.preallocated.get(ip) == user.name for user in users)
+        is_claimed = any(
+            ip in (*user.requested, *user.external_ips) or source.preallocated.get(ip) == user.name
+            for user in users
+        )
         return (subrange.free_list.is_reserved(ip) or ip in self._table.in_use) and not is_claimed
 
     def _request_from_ipam(
@@ -441,7 +462,7 @@ class _Decision:
             for source in sources:
                 subranges = [subrange for subrange in source.subranges if subrange.family is family]
                 if shareable and source.subrange_of(shareable[0]):
-                    self._state.catalog.check_address(shareable[0], self._service)
+                    self._state.catalog.check_address(shareable[0], self._service, self._namespace)
                     shared_addresses.check(self._service, shareable[0], self._table)
                     self._plan.addresses[shareable[0]] = source
                     return
@@ -531,7 +552,10 @@ class _Decision:
             if self._table.users(ip).keys() == {key}
         ]
         usable_offers = [ip for ip in offered if any(ip in subrange for subrange in subranges)]
-        next_free = (subrange.free_list.next(self._state.unavailable.ranges) for subrange in subranges)
+        avoided = self._state.unavailable.ranges
+        if forbidden := self._forbidden(source):
+            avoided |= forbidden
+        next_free = (subrange.free_list.next(avoided) for subrange in subranges)
         if ip := next(iter(usable_offers), None) or next(filter(None, next_free), None):
             self._plan.addresses[ip] = source
         return ip is not None
@@ -552,8 +576,8 @@ class _Decision:
         wait_for = [topics.free(source, subrange.family) for source, subrange in subranges]
         if self._service.sharing_key:
             wait_for.append(topics.sharing(self._service.sharing_key))
-        if any(subrange.free_list.free for source, subrange in subranges if not source.is_disabled):
-            return self._not_ready_error(*wait_for)
+        if with_free := [(it, part) for it, part in subranges if part.free_list.free and not it.is_disabled]:
+            return self._why_free_unusable(with_free, wait_for)
         family_names = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
         node_addresses = (
             (ip, f"the address of the node {node}, which a Service gets only if it requests that address")
@@ -574,6 +598,20 @@ class _Decision:
         shortage = exhausted_message(map(str, sources), family_names)
         message = f"{shortage}{next(roles, '')}. Add a range, or delete a Service"
         return WaitError("Exhausted", message, *wait_for)
+
+    def _why_free_unusable(
+        self, subranges: Sequence[tuple[AddressSource, Subrange]], wait_for: Sequence[Topic]
+    ) -> WaitError:
+        """Returns the error for a Service that cannot get any of the free addresses in these ranges."""
+        if any(subrange.free_list.next(self._forbidden(source)) for source, subrange in subranges):
+            return self._not_ready_error(*wait_for)
+        source, _ = subranges[0]
+        guards = self._state.catalog.forbidden(source, self._service, self._namespace)
+        for guard, error in guards.items():
+            reason, message, is_warning = error.event
+            message = f"the free addresses of {source} are also in {guard}: {message}"
+            return WaitError(reason, message, *error.topics, *wait_for, is_warning=is_warning)
+        return self._not_ready_error(*wait_for)
 
     def _not_ready_error(self, *wait_for: Topic) -> WaitError:
         cause = self._state.unavailable.why

@@ -11,7 +11,6 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import lru_cache
 
 from ring.address import meeting
 from weaveipam.controller.address_set import AddressSet, union_of
@@ -19,10 +18,8 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import POOLS, Service, parse_ips
 from weaveipam.controller.services.sources import AddressSource, source_from_group
-from weaveipam.core.protocol.selectors import parse_selector
-from weaveipam.core.protocol.values import BY_NAME_LABEL
+from weaveipam.core.access import Client, Denial, Kind, Labels, Specified, labels_of_namespace, why_denied
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, key_of
@@ -30,8 +27,8 @@ from weaveipam.kube.service_status import Announcers
 from weaveipam.kube.workqueue import Topic
 
 DEFAULT_GROUP = "default"
-
-_parse_selector_cached = lru_cache(4096)(parse_selector)
+STARTING = "Starting"
+"""The reason for a Service that waits for the labels of its namespace."""
 
 
 class WaitError(Exception):
@@ -66,14 +63,15 @@ class Catalog:
 
         Args:
             groups: The ServiceGroup objects.
-            pools: The pools that are configured for Services.
+            pools: The pools that are configured for Services, and other pools that Services might use.
             announcers: The nodes and interfaces that may announce the addresses of any group.
         """
         self.groups: dict[str, AddressSource] = {}
         self.outcomes: dict[Key, AddressSource | str] = {}
         """For each ServiceGroup, its source, or an error message if the group is invalid."""
-        self.pools = {pool.name: pool for pool in pools}
-        self.named: dict[str, AddressSource] = {}
+        pools = list(pools)
+        self.pools = {it.name: it for it in pools if it.pool and it.pool.services}
+        self.named = {it.name: it for it in pools if it.name not in self.pools}
         """The pools that are not configured for Services. They serve only Services that specify them."""
         self._groups_by_namespace: dict[str, list[AddressSource]] = {}
         """For each namespace, the groups that list it in `spec.namespaces`."""
@@ -94,6 +92,12 @@ class Catalog:
             group.name for name in self._enforced_namespaces for group in self._groups_by_namespace[name]
         }
         """The groups of those namespaces. Each serves only the namespaces that it lists."""
+        enforced = [self.groups[name] for name in sorted(self._enforced_groups)]
+        restricted = [it for it in pools if it.pool and it.pool.restricted]
+        self._guarded = [*enforced, *restricted]
+        """The sources that keep their addresses from some Services."""
+        self._overlapping_guards: dict[AddressSource, list[AddressSource]] = {}
+        """A cache of the other guarded sources that overlap each source."""
 
     def _add(self, group: AddressSource) -> AddressSource:
         if group.name in self.groups:
@@ -117,8 +121,7 @@ class Catalog:
 
     def group_ranges(self) -> AddressSet:
         """Returns the combined ranges of all groups."""
-        subranges = [subrange for group in self.groups.values() for subrange in group.subranges]
-        return union_of(*(AddressSet.of(subrange.family, subrange.ranges[0]) for subrange in subranges))
+        return union_of(*(group.addresses() for group in self.groups.values()))
 
     def source_of(self, ip: AddressRange, service: Service) -> AddressSource | None:
         """
@@ -151,14 +154,13 @@ class Catalog:
             WaitError: no source can serve the Service.
         """
         if service.names:
-            named = [self.permitted(self._require_source(name, service), service) for name in service.names]
-            return drop_restricted(named, service, namespace)
+            named = [self._require_source(name, service) for name in service.names]
+            return self.permitted(named, service, namespace)
         if group := self._default_group_for(service.key[0], notes):
-            return [self.permitted(group, service)]
-        pools = [pool for pool in self.pools.values() if _selects(pool, service, namespace, {})]
-        selecting = [pool for pool in pools if any(pool.selectors)]
-        if DEFAULT_GROUP in self.groups and not selecting:
-            return [self.permitted(self.groups[DEFAULT_GROUP], service)]
+            return self.permitted([group], service, namespace)
+        pools = self._selecting_pools(service, namespace)
+        if DEFAULT_GROUP in self.groups and not any(map(_has_selectors, pools)):
+            return self.permitted([self.groups[DEFAULT_GROUP]], service, namespace)
         if not pools:
             raise WaitError(
                 "NoPool",
@@ -168,30 +170,70 @@ class Catalog:
                 "weavepools -o wide",
                 topics.namespace(service.key[0]),
             )
-        return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))
+        return sorted(pools, key=lambda pool: (not _has_selectors(pool), pool.name))
 
-    def permitted(self, source: AddressSource, service: Service) -> AddressSource:
-        """Returns the source, or raises `WaitError` if `enforceNamespaces` forbids the Service to use it."""
+    def _selecting_pools(self, service: Service, namespace: Mapping[str, str] | None) -> list[AddressSource]:
+        """Returns the pools that serve a Service unasked. Raises `WaitError` if that is not known yet."""
+        client = _client_of(service, namespace)
+        return [it for it in self.pools.values() if not _denial(it, service, client, Specified.NOTHING)]
+
+    def permitted(
+        self, requested: Sequence[AddressSource], service: Service, namespace: Mapping[str, str] | None
+    ) -> Sequence[AddressSource]:
+        """
+        Returns the requested sources without the restricted pools that do not select the Service.
+
+        Raises:
+            WaitError: no source remains, or `enforceNamespaces` forbids one of them.
+        """
+        for source in requested:
+            self._check_namespace(source, service)
+        return _without_restricted(requested, service, namespace)
+
+    def check_address(self, ip: AddressRange, service: Service, namespace: Mapping[str, str] | None) -> None:
+        """
+        Raises `WaitError` if any group or pool that contains an address keeps it from the Service.
+
+        A group and a pool can contain the same address, so it is not enough to check the Service's source.
+        """
+        for source in self._guarded:
+            if source.subrange_of(ip):
+                self._check_guard(source, service, namespace)
+
+    def forbidden(
+        self, source: AddressSource, service: Service, namespace: Mapping[str, str] | None
+    ) -> dict[AddressSource, WaitError]:
+        """Returns the other sources that keep some addresses of `source` from a Service, with the reasons."""
+        if source not in self._overlapping_guards:
+            addresses, others = source.addresses(), (it for it in self._guarded if it.kind != source.kind)
+            self._overlapping_guards[source] = [it for it in others if it.addresses() & addresses]
+        errors = {}
+        for guard in self._overlapping_guards[source]:
+            try:
+                self._check_guard(guard, service, namespace)
+            except WaitError as error:
+                errors[guard] = error
+        return errors
+
+    def _check_guard(
+        self, source: AddressSource, service: Service, namespace: Mapping[str, str] | None
+    ) -> None:
+        if source.pool:
+            _without_restricted([source], service, namespace)
+        else:
+            self._check_namespace(source, service)
+
+    def _check_namespace(self, source: AddressSource, service: Service) -> None:
+        """Raises `WaitError` if `enforceNamespaces` forbids the Service to use a source."""
         namespace = service.key[0]
         if namespace in source.namespaces:
-            return source
+            return
         if namespace in self._enforced_namespaces:
             names = ", ".join(group.name for group in self._groups_by_namespace[namespace])
             raise WaitError("NamespaceDenied", f"namespace {namespace} may not use {source}. Use: {names}")
         if source.kind == "group" and source.name in self._enforced_groups:
             message = f"{source} does not serve namespace {namespace}. Add it to spec.namespaces of the group"
             raise WaitError("NamespaceDenied", message)
-        return source
-
-    def check_address(self, ip: AddressRange, service: Service) -> None:
-        """
-        Raises `WaitError` if an address is in a group that `enforceNamespaces` forbids to the Service.
-
-        A pool can contain the same address, so it is not enough to check the source.
-        """
-        for name in self._enforced_groups:
-            if self.groups[name].subrange_of(ip):
-                self.permitted(self.groups[name], service)
 
     def _find(self, name: str, service: Service) -> AddressSource | None:
         if service.names_group:
@@ -237,45 +279,33 @@ class Catalog:
         return None
 
 
-def drop_restricted(
+def _without_restricted(
     requested: Sequence[AddressSource], service: Service, namespace: Mapping[str, str] | None
 ) -> Sequence[AddressSource]:
-    """
-    Returns the sources without the restricted pools whose selectors do not match the Service.
-
-    Raises:
-        WaitError: no source remains.
-    """
-    allowed = [
-        source
-        for source in requested
-        if not source.is_restricted or _selects(source, service, namespace, {BY_NAME_LABEL: source.name})
-    ]
-    if allowed:
+    """Removes the restricted pools that do not select a Service. Raises `WaitError` if no source remains."""
+    client = _client_of(service, namespace)
+    denials = {source: _denial(source, service, client, Specified.POOL) for source in requested}
+    if allowed := [source for source, denial in denials.items() if denial is None]:
         return allowed
-    selectors = zip(("namespaces", "Services"), requested[0].selectors, strict=True)
-    users = " and ".join(f"{kind} with {selector}" for kind, selector in selectors if selector)
-    message = f"{requested[0]} is restricted to {users}. Use another pool, or ask its administrator"
+    why = next(f"{source} {denial.why}" for source, denial in denials.items() if denial)
+    message = f"{why}. Use another pool, or ask its administrator"
     raise WaitError("PoolRestricted", message, topics.namespace(service.key[0]))
 
 
-def _selects(
-    pool: AddressSource, service: Service, namespace: Mapping[str, str] | None, implied: Mapping[str, str]
-) -> bool:
-    """
-    Returns whether a pool's selectors match a Service and the labels of its namespace.
-
-    `implied` adds default labels to the Service. Raises `WaitError` if the namespace's labels are needed but
-    not known yet.
-    """
-    namespace_selector, service_selector = pool.selectors
-    if not _parse_selector_cached(service_selector).matches(
-        {**implied, **service.metadata.get("labels", {})}
-    ):
-        return False
-    if namespace_selector and namespace is None:
+def _denial(source: AddressSource, service: Service, client: Client, specified: Specified) -> Denial | None:
+    """Returns why a pool does not serve a Service. Raises `WaitError` while the namespace is unknown."""
+    denial = why_denied(source.pool, client, specified) if source.pool else None
+    if denial and denial.is_pending:
         topic = topics.namespace(service.key[0])
-        raise WaitError("Starting", "the controller reads the namespace", topic, is_warning=False)
-    return _parse_selector_cached(namespace_selector).matches(
-        {NAMESPACE_LABEL: service.key[0], **(namespace or {})}
-    )
+        raise WaitError(STARTING, "the controller reads the namespace", topic, is_warning=False)
+    return denial
+
+
+def _client_of(service: Service, namespace: Mapping[str, str] | None) -> Client:
+    own = Labels(service.metadata.get("labels", {}))
+    return Client(Kind.SERVICE, labels_of_namespace(service.key[0], namespace), own)
+
+
+def _has_selectors(source: AddressSource) -> bool:
+    """Returns whether a pool serves only certain Services. Its `node_selector` chooses only announcers."""
+    return bool(source.pool and (source.pool.namespace_selector or source.pool.service_selector))

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable
 from functools import partial
 
 from weaveipam.client.responses import Member
+from weaveipam.config.pool_definition import PoolDefinition
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.manager import Controller
@@ -111,6 +112,7 @@ class Inventory:
     def _namespace_changed(self, key: Key) -> None:
         if item := self._namespaces.objects.get(key):
             self.state.namespaces[key[1]] = item["metadata"]["labels"]
+            self.state.table.review(key[1])
             self._queue.wake(topics.namespace(key[1]))
         else:
             self.state.namespaces.pop(key[1], None)
@@ -125,7 +127,7 @@ class Inventory:
 
     def _pools_changed(self, names: Collection[str]) -> None:
         were_used = [self._sources.pop(name, None) is not None for name in names]
-        if any(were_used) or any(self._pools.tables.get(name, {}).get("services") for name in names):
+        if any(were_used) or any(_concerns_services(self._pools.tables.get(name, {})) for name in names):
             self._rebuild()
         elif names:
             self._queue.wake(topics.CATALOG)
@@ -161,13 +163,12 @@ class Inventory:
     def _rebuild(self) -> None:
         """Rebuilds the catalog and requeues all Services, starting with those that have waited longest."""
         table = self.state.table
-        names = sorted(name for name, pool in self._pools.tables.items() if pool.get("services"))
-        pools = filter(None, map(self._source_of, names))
+        names = {*self._sources, *(name for name, it in self._pools.tables.items() if _concerns_services(it))}
+        pools = filter(None, map(self._source_of, sorted(names)))
         self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
         reserved = self._reserved.in_network(DEFAULT_NETWORK)
         for group in catalog.groups.values():
             group.subranges = tuple(_with_reserved(subrange, reserved) for subrange in group.subranges)
-        catalog.named = {name: it for name, it in self._sources.items() if it and name not in catalog.pools}
         table.use(catalog.sources())
         ipams = {name: group.external_ipam for name, group in catalog.groups.items() if group.external_ipam}
         for name in ipams.keys() - self.externals.keys():
@@ -186,6 +187,11 @@ def _with_reserved(part: Subrange, reserved: AddressSet) -> Subrange:
     return Subrange(
         part.family, part.ranges, text=part.text, subnet=part.subnet, length=part.length, reserved=share
     )
+
+
+def _concerns_services(table: PoolDefinition) -> bool:
+    """Returns whether a pool matters to Services that do not specify it. A group can overlap any pool."""
+    return bool(table.get("services") or table.get("restricted"))
 
 
 def _addresses_of(node: Object) -> list[str]:

@@ -103,8 +103,6 @@ _SPEC_FIELDS = (
     *("type", "clusterIP", "ipFamilies", "ipFamilyPolicy", "loadBalancerClass", "loadBalancerIP"),
     *("externalTrafficPolicy", "selector", "externalIPs"),
 )
-DENIED = "NamespaceDenied", "PoolRestricted"
-"""The condition reasons that mean a Service is not allowed to use a group or pool."""
 _FAMILIES = {"IPv4": Family.V4, "IPv6": Family.V6}
 
 
@@ -294,9 +292,13 @@ class Service:
 
     @property
     def requested(self) -> tuple[AddressRange, ...]:
-        """The addresses that other Services must not get automatically: `externalIPs` and requested ones."""
-        specified = self.specified_addresses if self._may_withhold else ()
-        return parse_ips([*self.spec.get("externalIPs", ()), *specified])
+        """The specific addresses that a LoadBalancer Service requests."""
+        return parse_ips(self.specified_addresses) if self.is_load_balancer else ()
+
+    @property
+    def external_ips(self) -> tuple[AddressRange, ...]:
+        """The addresses in `spec.externalIPs`, whose traffic kube-proxy sends to the Service in any case."""
+        return parse_ips(self.spec.get("externalIPs", ()))
 
     @property
     def previous(self) -> tuple[AddressRange, ...]:
@@ -312,24 +314,6 @@ class Service:
             return parse_ips(str(entry["address"]) for entry in entries)
         except (ValueError, TypeError, KeyError, RecursionError):
             return ()
-
-    @property
-    def remembered(self) -> tuple[AddressRange, ...]:
-        """The `previous` addresses that are held for the Service, so that it can get them back."""
-        return self.previous if self._may_withhold else ()
-
-    @property
-    def _may_withhold(self) -> bool:
-        """
-        Whether the addresses that the Service requests are withheld from other Services.
-
-        They are not if the Service was denied access to a group or pool, because it could otherwise block
-        addresses that it may not use.
-        """
-        return (
-            self.is_load_balancer
-            and condition_of(self.item, service_status.ASSIGNED).get("reason") not in DENIED
-        )
 
     def unused_annotations(self, ips: Collection[AddressRange]) -> list[str]:
         """Returns the kube-vip and Cilium annotations that request anything other than these addresses."""

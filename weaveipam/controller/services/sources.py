@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, cast
 
 from ring.address import Family, Range, format_range, meeting, parse_address, parse_range, subtract
-from weaveipam.controller.address_set import AddressSet
+from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.free_list import AddressRange, FreeList, Span
 from weaveipam.core.protocol.values import Pool
 from weaveipam.kube.client import Object
@@ -107,14 +107,12 @@ class AddressSource:
     is_balanced: bool = False
     """Whether the range with the fewest used addresses is tried first (`balancePools`)."""
     is_disabled: bool = False
-    is_restricted: bool = False
-    """Whether the selectors also apply to Services that request the pool explicitly."""
+    pool: Pool | None = None
+    """The pool, whose rules decide which Services it serves. None for a group."""
     namespaces: tuple[str, ...] = ()
     enforces: bool = False
     """Whether the group sets `enforceNamespaces`."""
     is_namespace_default: bool = False
-    selectors: tuple[str, str] = field(default=("", ""))
-    """A pool's label selectors: the first for namespaces, and the second for Services."""
     announcers: tuple[Announcers, ...] = ()
     """The nodes and interfaces that may announce a group's addresses. For pools, the daemons know them."""
     preallocated: Mapping[AddressRange, str] = field(default_factory=dict)
@@ -128,6 +126,10 @@ class AddressSource:
     def subrange_of(self, ip: AddressRange) -> Subrange | None:
         """Returns the first range that contains an address, or None."""
         return next((subrange for subrange in self.subranges if ip in subrange), None)
+
+    def addresses(self) -> AddressSet:
+        """Returns the addresses of all ranges."""
+        return union_of(*(AddressSet.of(it.family, part) for it in self.subranges for part in it.ranges))
 
     def announced(self, ip: AddressRange) -> Announced:
         """Returns the entry that tells nodes how to announce one of this source's addresses."""
@@ -175,9 +177,8 @@ def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressS
         mode=cast("Mode", pool.services or "auto"),
         subranges=tuple(subranges),
         is_disabled=pool.disabled,
-        is_restricted=pool.restricted,
+        pool=pool,
         draining=draining or AddressSet(),
-        selectors=(pool.namespace_selector, pool.service_selector or pool.pod_selector),
         preallocated={
             AddressRange(
                 preallocation.family, Range(preallocation.address, preallocation.address + 1)

@@ -184,14 +184,6 @@ def is_default(part: PoolRange) -> bool:
     return bool(meeting(part.reserved, Range(part.gateway, part.gateway + 1)))
 
 
-BY_NAME_LABEL = "weaveipam.io/pool"
-"""
-A virtual label that every Service has when it requests a pool explicitly.
-
-A pool whose selector requires this label is therefore never assigned automatically.
-"""
-
-
 class Order(IntEnum):
     """The order in which the free addresses of a pool are allocated."""
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Mapping
 from typing import TypeVar
 
+from weaveipam.core.access import NAMESPACE_LABEL, POD_NAME_LABEL, POD_NAMESPACE_LABEL
 from weaveipam.core.protocol.requests.allocation import NOBODY, PoolChoice, Subject
 from weaveipam.core.protocol.selectors import parse_selector
-from weaveipam.core.requests.pool_choice import NAMESPACE_LABEL, POD_NAME_LABEL, POD_NAMESPACE_LABEL
 from weaveipam.core.state.pools import Pools
 
 CACHED_MAX = 1024

@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from ring.address import Family, Range, format_range, meeting
+from weaveipam.core.access import has_selectors
 from weaveipam.core.protocol.keys import CLUSTER, IDLE_NAME_PREFIX
 from weaveipam.core.protocol.name_pools import automatic_name
 from weaveipam.core.protocol.refusals import Cause
@@ -36,7 +37,6 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.pool_choice import (
     LIST_POOLS_HINT,
     candidates,
-    has_selectors,
     in_no_pool,
     why_uncovered,
     why_unserved,
@@ -464,15 +464,9 @@ class _Choice:
             return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
         if not self.want.pools and (uncovered := why_uncovered(ring.network, self.want, self.pools)):
             return Refusal(Reason.INVALID, uncovered, Cause.UNUSABLE_ADDRESS, text)
-        why = why_unserved(self.request, self.want, self.pools, self.node_labels, pool)
-        if why and self.pools[pool].restricted and self.request.subject.name:
-            detail = f"{text} is in pool {pool}, which is restricted, and {why}. Use another range."
-            return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
-        detail = (
-            f"{text} is in pool {pool}, which {why}. Specify the pool in the request."
-            if why
-            else f"{text} is in pool {pool}, not in {_describe_pools(self.names)}. Specify that pool."
-        )
+        detail = f"{text} is in pool {pool}, not in {_describe_pools(self.names)}. Specify that pool."
+        if why := why_unserved(self.request, self.want, self.pools, self.node_labels, pool):
+            detail = f"{text} is in pool {pool}, which {why}"
         return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, text)
 
 

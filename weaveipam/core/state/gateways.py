@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from ring.address import Family, Range
+from weaveipam.core.access import Specified, request_client, why_denied
 from weaveipam.core.protocol.effects import Persist
 from weaveipam.core.protocol.keys import gateway_key
 from weaveipam.core.protocol.requests.allocation import Allocate, first_host_address
@@ -128,14 +129,21 @@ class GatewayReservations:
         return self._allocate(network, pool_slice.ring, self._assigned(pool_slice.ring, addresses))
 
     def _reserve(self, request: Allocate, family: Family, address: int) -> Persist | None:
-        """Reserves a gateway if this daemon owns it, and otherwise records a claim."""
+        """
+        Reserves a gateway if this daemon owns it, and otherwise records a claim.
+
+        Nothing happens if the client may not have the address itself, because any tenant can write a gateway.
+        """
         ring, network = RingId(request.network, family), request.gateways.network
         pool_slice = self.slice_of(ring, address)
         if pool_slice is None:
             return None
+        pool = self._local.pools[pool_slice.pool]
+        if why_denied(pool, request_client(request.subject, self._local.node_labels), Specified.POOL):
+            return None
         if self._local.rings.owns(ring, Range(address, address + 1)):
             return self.reserve(network, pool_slice, address)
-        if not self._local.pools[pool_slice.pool].per_node:  # such pools transfer only whole blocks
+        if not pool.per_node:  # such pools transfer only whole blocks
             pause_s = self._local.settings.refill_pause_s
             claim = GatewayClaim(network, Retry(pause_s, PAUSE_MAX * pause_s, at=-math.inf))
             self.claims.setdefault((ring, address), claim).is_due = True

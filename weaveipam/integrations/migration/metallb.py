@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 
 from ring.address import Family, Range, format_range, format_ranges, parse_range
 from weaveipam.config.pool_definition import PoolDefinition
+from weaveipam.core.access import BY_NAME_LABEL
 from weaveipam.core.protocol.selectors import Selector
-from weaveipam.core.protocol.values import BY_NAME_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.integrations.migration.cluster import (
     Object,

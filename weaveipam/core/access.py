@@ -1,0 +1,176 @@
+"""
+Decides whether a client may have an address of a pool.
+
+Every component that allocates, reserves or withholds an address for a client calls `why_denied`: the daemon
+for pods, their gateways and API clients, and the controller for Services and machine claims. The rules that
+concern single addresses (`exclude`, `reserve`, `preallocate`, `limit`) and `disabled` are not decided here,
+because they do not depend on who the client is. The daemon that owns an address enforces them for all.
+
+If a request does not include the labels of its pod or namespace, they are unknown rather than absent. A
+selector that needs an unknown label does not match, and the denial is then *pending*.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from enum import Enum, auto
+from functools import lru_cache
+from typing import NamedTuple
+
+from weaveipam.core.protocol.requests.allocation import Subject
+from weaveipam.core.protocol.selectors import parse_selector
+from weaveipam.core.protocol.values import Pool
+
+NAMESPACE_LABEL = "kubernetes.io/metadata.name"
+"""The label that Kubernetes sets on every namespace, with the namespace's name as its value."""
+POD_NAMESPACE_LABEL = "io.kubernetes.pod.namespace"
+"""The label by which Cilium's pools select a pod's namespace. weaveipam implies it for every pod."""
+POD_NAME_LABEL = "io.kubernetes.pod.name"
+"""The label by which Cilium's pools select a pod's name. weaveipam implies it for every pod."""
+BY_NAME_LABEL = "weaveipam.io/pool"
+"""
+A virtual label that every Service has when it requests a pool explicitly.
+
+A pool whose selector requires this label is therefore never assigned automatically.
+"""
+
+_parse_cached = lru_cache(4096)(parse_selector)
+
+
+class Kind(Enum):
+    """A kind of client."""
+
+    POD = auto()
+    SERVICE = auto()
+    MACHINE = auto()
+    """A claim of Cluster API or Metal3. It is served despite a denial, but gets a warning."""
+    OTHER = auto()
+    """A client of the HTTP API, gRPC or Docker. Its token or socket limits it, and `restricted` does not."""
+
+
+class Specified(Enum):
+    """What a client has specified about a pool."""
+
+    NOTHING = auto()
+    RANGE = auto()
+    """A range that implies the pool. That overrides `manual`, but not the selectors."""
+    POOL = auto()
+    """The pool, by name or by its labels, or one of its addresses."""
+
+
+class Labels(NamedTuple):
+    """The known labels of a node, a namespace or a client."""
+
+    known: Mapping[str, str]
+    complete: bool = True
+    """Whether `known` contains all of the object's labels."""
+
+
+class Client(NamedTuple):
+    """The facts about a client that a pool's rules depend on."""
+
+    kind: Kind
+    namespace: Labels
+    own: Labels
+    node: Labels | None = None
+    """None for a client that runs on no node, which `node_selector` does not apply to."""
+
+
+class Denial(NamedTuple):
+    """The reason why a pool does not serve a client."""
+
+    why: str
+    """The end of a sentence whose subject is the pool."""
+    is_pending: bool = False
+    """Whether the pool might serve the client once all its labels are known."""
+
+
+def why_denied(pool: Pool, client: Client, specified: Specified) -> Denial | None:
+    """Returns why a pool does not serve a client, or None if the client may have its addresses."""
+    if client.kind is Kind.POD and pool.holds_services:
+        return Denial("is for Services, not pods")
+    if specified is Specified.POOL:
+        return _why_restricted(pool, client)
+    is_opt_in = pool.manual if client.kind is Kind.SERVICE else pool.is_opt_in
+    if is_opt_in and specified is Specified.NOTHING:
+        return Denial("serves only requests that specify it")
+    return _why_unselected(pool, client)
+
+
+def has_selectors(pool: Pool) -> bool:
+    """Returns whether a pool serves only certain nodes, namespaces, pods or Services."""
+    return bool(pool.node_selector or pool.namespace_selector or pool.pod_selector or pool.service_selector)
+
+
+def request_client(subject: Subject, node_labels: Mapping[str, str]) -> Client:
+    """Returns the client of a request to a daemon, which is a pod if the request names one."""
+    own = dict(subject.labels or ())
+    if subject.namespace:
+        own.setdefault(POD_NAMESPACE_LABEL, subject.namespace)
+    if subject.name:
+        own.setdefault(POD_NAME_LABEL, subject.name)
+    namespace_labels = None if subject.namespace_labels is None else dict(subject.namespace_labels)
+    return Client(
+        Kind.POD if subject.name else Kind.OTHER,
+        labels_of_namespace(subject.namespace, namespace_labels),
+        Labels(own, complete=subject.labels is not None),
+        Labels(node_labels),
+    )
+
+
+def labels_of_namespace(name: str, labels: Mapping[str, str] | None) -> Labels:
+    """Returns the labels of a namespace, which include its name even if the others are unknown (None)."""
+    implied = {NAMESPACE_LABEL: name} if name else {}
+    return Labels({**implied, **(labels or {})}, complete=labels is not None)
+
+
+def _why_restricted(pool: Pool, client: Client) -> Denial | None:
+    """Returns why a client may not use a pool that it has specified."""
+    if not pool.restricted or client.kind is Kind.OTHER:
+        return None
+    if client.kind is Kind.SERVICE:
+        client = client._replace(own=Labels({BY_NAME_LABEL: pool.name, **client.own.known}))
+    denial = _why_unselected(pool, client)
+    if denial is None:
+        return None
+    return denial._replace(why=f"is restricted, and {denial.why}")
+
+
+def _why_unselected(pool: Pool, client: Client) -> Denial | None:
+    """Returns the first selector that does not match, or else the first that needs an unknown label."""
+    pending = None
+    for noun, selector, labels in _selectors(pool, client):
+        mismatch = _mismatch(selector, labels) if selector else None
+        if mismatch is None:
+            continue
+        denial = mismatch._replace(why=f"serves only {noun} with {selector} ({mismatch.why})")
+        if not denial.is_pending:
+            return denial
+        pending = pending or denial
+    return pending
+
+
+def _selectors(pool: Pool, client: Client) -> Iterator[tuple[str, str, Labels]]:
+    """Yields each selector that applies to a client, between a plural noun and the labels to match."""
+    if client.node is not None:
+        yield "nodes", pool.node_selector, client.node
+    yield "namespaces", pool.namespace_selector, client.namespace
+    if pool.services:
+        yield "Services", pool.service_selector, client.own
+    else:
+        yield "pods", pool.pod_selector, client.own
+
+
+def _mismatch(text: str, labels: Labels) -> Denial | None:
+    """Returns why the selector `text` does not match, as a clause about the labels. None if it matches."""
+    try:
+        requirements = _parse_cached(text).requirements
+    except ValueError:  # possibly the syntax of a later release
+        return Denial("this daemon cannot read that selector")
+    decidable = [it for it in requirements if labels.complete or it.key in labels.known]
+    if not all(requirement.matches(labels.known) for requirement in decidable):
+        keys = sorted({requirement.key for requirement in requirements} & labels.known.keys())
+        return Denial(f"this one has {', '.join(f'{key}={labels.known[key]}' for key in keys) or 'none'}")
+    if unknown := [requirement.key for requirement in requirements if requirement not in decidable]:
+        return Denial(f"the request does not contain its label {', '.join(unknown)}", is_pending=True)
+    return None

@@ -40,7 +40,9 @@ from weaveipam.controller.machine_claims.restores import (
     preferred_address_of,
     recorded_address_of,
 )
+from weaveipam.controller.machine_claims.restricted import restriction_warning
 from weaveipam.controller.manager import Controller
+from weaveipam.controller.shared_kinds import ALL_NAMESPACES
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source, key_of
@@ -103,6 +105,7 @@ class ClaimReconciler:
         self._pools = pools
         self._allocations = allocations
         self._clusters = clusters
+        self._namespaces = controller.informer(ALL_NAMESPACES, optional=True).objects
         self._without_pool_since: dict[Claimant, float] = {}
         """For each claim whose pool is missing or not ready, when that was first noticed."""
         self._moved: set[Key] = set()
@@ -236,7 +239,15 @@ class ClaimReconciler:
             return await self._fail(claimant, claim, outcome)
         self._pools.leave(claimant)
         self._without_pool_since.pop(claimant, None)
+        await self._warn_if_restricted(claim, outcome, pool)
         return await self._publish(claim, outcome, pool)
+
+    async def _warn_if_restricted(self, claim: Object, address: Object, pool: ClaimPool) -> None:
+        namespace = self._namespaces.get(("", claim["metadata"]["namespace"]))
+        labels = namespace["metadata"]["labels"] if namespace else None
+        ip, tables = self._addresses.ip_of(address), self._manager.pools.tables.values()
+        if warning := restriction_warning(claim, ip, pool.network, tables, labels):
+            await self._manager.recorder.record(self._form.claims, claim, warning)
 
     async def _drop_outdated_leftover(self, claim: Object, pool: ClaimPool) -> ClaimFailure | None:
         """

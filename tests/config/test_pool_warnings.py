@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 
 from weaveipam.config.config import load
-from weaveipam.config.pool_warnings import node_in_pool
+from weaveipam.config.pool_printer import pool_table
+from weaveipam.config.pool_warnings import ignored_settings, may_ignore_settings, node_in_pool
+from weaveipam.config.pools import parse_pool
 
 LAN: Any = {"name": "lan", "ranges": ["192.0.2.0/24", {"range": "2001:db8::/64", "prefix_length": 48}]}
 
@@ -58,3 +60,38 @@ def test_settings_that_per_node_blocks_override_are_named(
 
     assert bool(ignored) == bool(warnings)
     assert all(f"override {ignored}:" in text for text in warnings)
+
+
+SERVICES = {"services": "layer2"}
+IGNORED: list[tuple[dict[str, object], str]] = [
+    ({**SERVICES, "vlan": 7, "dns": {"domain": "example.org"}}, "not affected by dns"),
+    ({**SERVICES, "routes": [{"dst": "0.0.0.0/0"}]}, "not affected by routes"),
+    ({**SERVICES, "masquerade": False}, "not affected by masquerade"),
+    ({**SERVICES, "cooldown": 0}, "not affected by cooldown"),
+    ({**SERVICES, "node_selector": "a", "announcer_selector": "b"}, "not affected by node_selector"),
+    ({"services": "none", "announcer_selector": "b"}, "not affected by announcer_selector"),
+    ({"services": "remote", "fast_failover": True}, "not affected by fast_failover"),
+    ({**SERVICES, "pod_cidr": True}, "Remove pod_cidr"),
+    ({**SERVICES, "kind": "aggregate"}, "cannot serve Services"),
+    ({**SERVICES, "per_node": "/26"}, "Remove per_node"),
+    ({**SERVICES, "node_limit": 5}, "Remove node_limit"),
+    ({**SERVICES, "manual": True, "namespace_selector": "a"}, "set restricted"),
+    ({**SERVICES, "restricted": True, "node_selector": "a"}, "admits everyone"),
+    ({"restricted": True}, "admits everyone"),
+    ({"network": "blue", "masquerade": True}, "masquerade is ignored"),
+    ({**SERVICES, "node_selector": "a", "fast_failover": True, "limit": 9, "gateway": "10.0.0.1"}, ""),
+    ({**SERVICES, "manual": True, "restricted": True, "namespace_selector": "a"}, ""),
+    ({"vlan": 7, "masquerade": True, "restricted": True, "node_selector": "a", "node_limit": 5}, ""),
+]
+
+
+@pytest.mark.parametrize(("settings", "expected"), IGNORED)
+def test_a_setting_takes_effect_or_causes_a_warning(settings: dict[str, object], expected: str) -> None:
+    """A pool is accepted with a setting that its kind ignores, but then gets a warning that names it."""
+    pool = parse_pool({"name": "lan", "ranges": ["10.0.0.0/24"], **settings})
+
+    warning = ignored_settings(pool_table(pool))
+
+    assert bool(warning) == bool(expected)
+    assert expected in warning
+    assert may_ignore_settings(pool) or not warning

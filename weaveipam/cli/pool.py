@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -207,21 +207,26 @@ def _change(call: api.Call[responses.PoolChanged]) -> None:
     document = ask_with_consensus(call)
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
-    for warning in document.get("warnings", ()):
+    warnings = document.get("warnings", ())
+    for warning in warnings:
         note(f"warning: {warning}")
     if pool is not None:
-        warn_about_pools(lambda: [pool])
+        warn_about_pools(lambda: [pool], printed=warnings)
 
 
-def warn_about_pools(changed: Callable[[], Iterable[responses.ChangedPool]]) -> None:
+def warn_about_pools(
+    changed: Callable[[], Iterable[responses.ChangedPool]], printed: Sequence[str] = ()
+) -> None:
     """
     Warns if a pool that was just changed contains the address of a node, or ignores some of its settings.
 
-    `changed` returns the pools to check. Errors are ignored, because the change has already succeeded.
+    `changed` returns the pools to check, and `printed` has the warnings that the user has already seen.
+    Errors are ignored, because the change has already succeeded.
     """
     with suppress(Failure, Refused):
         members = ask(api.MEMBERS)
         for document in changed():
             table = document["definition"]
-            for warning in filter(None, (node_in_pool(table, members), ignored_settings(table))):
-                note(f"warning: {warning}")
+            for warning in (node_in_pool(table, members), ignored_settings(table)):
+                if warning and warning not in printed:
+                    note(f"warning: {warning}")

@@ -35,7 +35,7 @@ from weaveipam.config.options import (
 )
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pool_settings import name_problem
-from weaveipam.config.pool_warnings import ignored_settings
+from weaveipam.config.pool_warnings import ignored_settings, may_ignore_settings
 from weaveipam.config.pools import parse_pools
 from weaveipam.config.routes import ROUTES
 from weaveipam.config.sections import parse_settings
@@ -360,7 +360,7 @@ def load(
         return replace(config, pools=(), options={**options, "pool": options["pool"]._replace(value=[])})
     if problems:
         raise ConfigError("\n".join(problems))
-    warnings = (ignored_settings(pool_table(pool)) for pool in config.pools if pool.per_node)
+    warnings = (ignored_settings(pool_table(pool)) for pool in config.pools if may_ignore_settings(pool))
     config = replace(config, warnings=tuple(filter(None, warnings)))
     if file is None or config.kubernetes:  # on Kubernetes, flags and WeavePools can supply everything
         return config

@@ -35,7 +35,7 @@ from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.values import DIGEST_LABEL
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import EVENTS, Client, Kind, NotFoundError, Object
-from weaveipam.kube.objects import DEFINITIONS, condition_of
+from weaveipam.kube.objects import DEFINITIONS, Condition, condition_of, with_conditions
 
 MANIFESTS = Path(__file__).parents[3] / "deploy" / "kubernetes"
 
@@ -171,6 +171,42 @@ async def test_a_pool_with_a_node_gets_a_warning(
         item = await cluster.client.create(POOLS, {"kind": POOLS.name, **new("lan", ranges=["127.0.0.0/8"])})
         await cluster.until_reason("lan", "Ready")
         await cluster.until_told(item, {"Changed", "ContainsNode"})
+
+
+async def test_a_service_pool_that_cannot_work_is_not_ready(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """The Ready condition names an ignored setting, and is false while a setting stops the pool."""
+    pool = new("lan", ranges=["10.77.0.0/24"], services="layer2", podCIDR=True, vlan=7)
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        await cluster.client.create(POOLS, {"kind": POOLS.name, **pool})
+        assert "Remove pod_cidr" in await cluster.until_reason("lan", "Unusable")
+
+        await cluster.client.patch(POOLS, "lan", {"spec": {"podCIDR": None}})
+        assert "not affected by vlan" in await cluster.until_reason("lan", "Ready")
+
+
+async def test_an_upgrade_applies_manual_to_a_service_pool(
+    api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A `manual` that 0.10.0 has ignored reaches the pool, and a later command can still remove it."""
+    daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": ["10.77.0.0/24"], "services": "layer2"})
+    pool = new("lan", ranges=["10.77.0.0/24"], services="layer2", manual=True)
+    async with Client(from_kubeconfig([api_server.kubeconfig])) as admin:
+        await install_controller(admin, MANIFESTS, api_server.kubeconfig.read_text())
+        item = await async_wait_until(partial(admin.create, POOLS, {"kind": POOLS.name, **pool}))
+        ready = with_conditions(item, Condition("Ready", is_true=True, reason="Ready", message=""))
+        cluster_id = daemon.ask("GET", "/v1/status")["cluster_id"]
+        status = {"observedGeneration": 1, "cluster": cluster_id, "conditions": ready}
+        await admin.patch(POOLS, "lan", {"status": status}, part="status")
+    async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
+        await cluster.until("lan", lambda item: condition_of(item, "Manual"))
+        assert cluster.definition("lan")["manual"]
+
+        daemon.ask("PATCH", "/v1/pools/lan", {"manual": False})
+        await cluster.until(
+            "lan", lambda item: "manual" not in item["spec"] and not condition_of(item, "Manual")
+        )
 
 
 async def test_a_pool_with_an_ignored_gateway_gets_a_warning(

@@ -26,6 +26,7 @@ from simulations.simulator.plan import SWARM, Plan
 from simulations.simulator.run import run
 from simulations.simulator.workloads import cluster_keys, policies
 from support.mutation import Mutation
+from weaveipam.core.access import _why_restricted
 from weaveipam.core.decisions import electors
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import Proposal
@@ -48,7 +49,7 @@ from weaveipam.core.replication.reconciliation import Reconciliation
 from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
-from weaveipam.core.requests.pool_choice import _implied_by_ranges, _without_restricted
+from weaveipam.core.requests.pool_choice import _implied_by_ranges
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.coalescer import Coalescer
@@ -555,7 +556,7 @@ DEFECTS = (
     defect(
         "restriction-ignored",
         "A pod that requests a restricted pool is served although the pool does not select it.",
-        Mutation(_without_restricted, "pool.restricted", "False"),
+        Mutation(_why_restricted, "pool.restricted", "False"),
         caught_by="policies",
         seed=1,
         tuned=((policies, "POLICIES_CHANCE", 1.0), (policies, "RESTRICTED_CHANCE", 1.0)),

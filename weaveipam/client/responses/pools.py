@@ -70,7 +70,7 @@ class PoolChanged(TypedDict):
     pool: ChangedPool | None
     """The pool after the change, or null if it was deleted."""
     warnings: NotRequired[list[str]]
-    """Present if the change has freed addresses that were excluded, reserved or a gateway."""
+    """Present if excluded or reserved addresses or a gateway were freed, or if a setting is ignored."""
 
 
 class PoolChanges(DaemonState):

@@ -29,7 +29,7 @@ from typing import NamedTuple
 from weaveipam.client.errors import RefusedError
 from weaveipam.config.freed_addresses import freed_addresses
 from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition
-from weaveipam.config.pool_warnings import ignored_settings, node_in_pool
+from weaveipam.config.pool_warnings import ignored_settings, node_in_pool, why_no_service_is_served
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.manager import Manager
@@ -56,16 +56,24 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Informer, Key
-from weaveipam.kube.objects import Condition, condition_of, with_conditions
+from weaveipam.kube.objects import Condition, StatusCondition, condition_of, with_conditions
 from weaveipam.kube.workqueue import RetryError
 
 _DELETING = "Deleting"
 DRAINING, NOT_APPLIED = "Draining", "NotApplied"
-_APPLIED_REASONS = ("Ready", "Disabled", _DELETING, DRAINING, NOT_APPLIED)
+_UNUSABLE = "Unusable"
+_APPLIED_REASONS = ("Ready", "Disabled", _UNUSABLE, _DELETING, DRAINING, NOT_APPLIED)
 """
 The reasons of the Ready condition that mean that the WeavePool's spec has been applied to the pool.
 
 NOT_APPLIED is among them because it refers to a change in the ConfigMap, not to the spec.
+"""
+_MANUAL = Condition("Manual", is_true=True, reason="Manual", message="Services must request this pool")
+"""
+The condition of a manual Service pool.
+
+COMPAT(0.10.0, stored): that release accepted `manual` for such a pool, but did not apply it. So without this
+condition the spec counts as edited. Otherwise the pool would seem newer, and `manual` would leave the spec.
 """
 
 
@@ -112,6 +120,8 @@ class PoolSync:
         """Returns whether a WeavePool has a spec that has not been processed yet for the current cluster."""
         status = status_of(item)
         seen = (status.get("observedGeneration"), status.get("cluster"))
+        if _is_manual_for_services(item) and not condition_of(item, _MANUAL.type):
+            return True
         return seen != (item["metadata"]["generation"], self._pools.cluster)
 
     async def sync(self, key: Key, item: Object, pool: str) -> Object:
@@ -316,7 +326,7 @@ class PoolSync:
             **status_of(item),
             "observedGeneration": item["metadata"]["generation"],
             "cluster": self._pools.cluster,
-            "conditions": with_conditions(item, condition),
+            "conditions": _conditions(item, condition),
             **counts_of(self._counts.rows.get(pool, ())),
         }
         if table := self._pools.tables.get(pool):
@@ -366,6 +376,18 @@ def _omitted_import(table: PoolDefinition, wanted: PoolDefinition) -> PoolDefini
     return {}
 
 
+def _is_manual_for_services(item: Object) -> bool:
+    spec = item.get("spec") or {}
+    return bool(spec.get("manual") and spec.get("services"))
+
+
+def _conditions(item: Object, ready: Condition) -> list[StatusCondition]:
+    """Returns a WeavePool's conditions, with a new Ready condition."""
+    if _is_manual_for_services(item):
+        return with_conditions(item, ready, _MANUAL)
+    return [condition for condition in with_conditions(item, ready) if condition["type"] != _MANUAL.type]
+
+
 def _draining_ranges(item: Object) -> list[str]:
     return list(status_of(item).get("draining") or ())
 
@@ -404,7 +426,10 @@ def applied_condition(table: PoolDefinition) -> Condition:
         return Condition(
             "Ready", is_true=True, reason="Disabled", message="the pool allocates no new addresses"
         )
-    return Condition("Ready", is_true=True, reason="Ready", message="the cluster has these settings")
+    if why := why_no_service_is_served(table):
+        return Condition("Ready", is_true=False, reason=_UNUSABLE, message=why)
+    message = ignored_settings(table) or "the cluster has these settings"
+    return Condition("Ready", is_true=True, reason="Ready", message=message)
 
 
 def deleting_condition(item: Object, obstacle: str) -> Condition:

@@ -19,6 +19,7 @@ from weaveipam.client import responses
 from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.pool_holds import hold_of
 from weaveipam.config.pool_printer import attributes_table, pool_table
+from weaveipam.config.pool_warnings import ignored_settings
 from weaveipam.config.range_drafts import written_of
 from weaveipam.core.protocol.decisions import RecordPage
 from weaveipam.core.protocol.name_pools import is_automatic
@@ -403,10 +404,12 @@ def _run(ring: RingId, run: Run) -> responses.Run:
 
 
 def pool_changed_document(changed: PoolChanged, warning: str = "") -> responses.PoolChanged:
-    """Returns the result of a pool change, with a warning if there is one."""
-    document = responses.PoolChanged(pool=None if changed.pool is None else _pool_settings(changed.pool))
-    if warning:
-        document["warnings"] = [warning]
+    """Returns the result of a pool change, with the given warning and one about ignored settings, if any."""
+    pool = None if changed.pool is None else _pool_settings(changed.pool)
+    document = responses.PoolChanged(pool=pool)
+    ignored = ignored_settings(pool["definition"]) if pool else ""
+    if warnings := [text for text in (warning, ignored) if text]:
+        document["warnings"] = warnings
     return document
 
 

@@ -219,7 +219,8 @@ spec:
                     or one of its addresses. Otherwise any tenant can request them.
                   type: boolean
                 manual:
-                  description: Whether the pool serves only pods that request it by name or by label.
+                  description: Whether the pool serves only pods and Services that request it, or one of its
+                    addresses.
                   type: boolean
                 disabled:
                   description: Whether the pool has stopped allocating. Pods keep their existing addresses.

@@ -299,11 +299,11 @@ def test_all_containers_use_the_image(options: str) -> None:
     assert all(pod["spec"]["imagePullSecrets"] == [{"name": "login"}] for pod in pods(objects).values())
 
 
-def test_a_network_policy_guards_the_grpc_server_of_an_add_on() -> None:
-    """The server cannot recognize the pods of another pod network, so it must not check their namespace."""
+def test_the_grpc_server_of_an_add_on_checks_the_namespaces() -> None:
+    """The server does not rely on its NetworkPolicy, which the other pod network may not enforce."""
     objects = template("--set=podNetwork.enabled=false,grpc.enabled=true,grpc.namespaces={a,b}")
 
-    assert ["grpc", "--insecure-nephio=[::]:9999"] == containers(objects)["grpc"]["args"]
+    assert ["--nephio-namespace=a", "--nephio-namespace=b"] == containers(objects)["grpc"]["args"][2:]
     policy = objects["NetworkPolicy", "weaveipam-grpc"]["spec"]
     assert policy["podSelector"] == objects["Deployment", "weaveipam-grpc"]["spec"]["selector"]
     ((clients,),) = (rule["from"] for rule in policy["ingress"])

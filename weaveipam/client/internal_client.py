@@ -7,7 +7,7 @@ request.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypedDict, Unpack, cast
 
 from weaveipam.client import api, operations, responses, watch
@@ -90,6 +90,13 @@ class InternalClient(AsyncClient):
     async def ring(self, network: str | None = None) -> list[responses.Run]:
         """Returns the owner of each address range in one network, or by default in all networks."""
         return await self._run(api.ring(network))
+
+    async def find_pods(self, address: str, namespaces: Iterable[str], wait_s: float) -> list[str]:
+        """Returns the `NAMESPACE/NAME` of each pod with an address, if one of them is in `namespaces`."""
+        pods = await self._call(
+            "GET", "pods", wait_s=wait_s, address=address, namespaces=",".join(namespaces)
+        )
+        return cast("list[str]", pods)
 
     # Members
 

@@ -31,6 +31,7 @@ from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
 from weaveipam.daemon.http.check import FINDINGS, report_routes
 from weaveipam.daemon.http.events import EVENTS
+from weaveipam.daemon.http.pods import FIND_PODS
 from weaveipam.daemon.http.replies import WARN_OF_HOLDER, WarnOfHolder
 from weaveipam.daemon.http.routes import CHANGE_WAITER
 from weaveipam.daemon.http.tls import Certificate
@@ -81,6 +82,7 @@ class Backend(NamedTuple):
         if self.kubernetes.election is not None:
             app[ANNOUNCEMENTS] = self.kubernetes.election.poll
         app[PREVIEW] = self.kubernetes.preview
+        app[FIND_PODS] = self.kubernetes.find_pods
         app[FINDINGS] = self.findings
         app[EVENTS] = reporter.recent
         warn: WarnOfHolder = partial(warn_of_holder, sandboxes)

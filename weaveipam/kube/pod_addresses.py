@@ -36,14 +36,20 @@ def has_current_addresses(pod: Object) -> bool:
 
     The status is out of date while the pod starts or terminates, and while its sandbox is being replaced.
     """
+    is_running = (pod.get("status") or {}).get("phase") == "Running"
+    return is_running and "deletionTimestamp" not in pod["metadata"] and may_have_sandbox(pod)
+
+
+def may_have_sandbox(pod: Object) -> bool:
+    """Returns False if a pod's status shows that its sandbox is gone, or is about to be removed."""
     status = pod.get("status") or {}
     containers = status.get("containerStatuses") or ()
     has_exited = containers and all("terminated" in (each.get("state") or {}) for each in containers)
     has_sandbox = condition_of(pod, "PodReadyToStartContainers").get("status")
     # A pod with a duplicate IP often crashes, and keeps its sandbox while its containers are restarted.
     restarts = has_sandbox == "True" and (pod.get("spec") or {}).get("restartPolicy") == "Always"
-    is_ending = "deletionTimestamp" in pod["metadata"] or (has_exited and not restarts)
-    return status.get("phase") == "Running" and has_sandbox != "False" and not is_ending
+    is_ending = status.get("phase") in _TERMINAL_PHASES or (has_exited and not restarts)
+    return has_sandbox != "False" and not is_ending
 
 
 def addresses_of(pod: Object) -> list[PodAddress]:

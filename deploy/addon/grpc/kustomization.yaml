@@ -1,9 +1,8 @@
-# deploy/grpc for an add-on install. First set the clients' namespace in network-policy.yaml:
+# deploy/grpc for an add-on install, with a NetworkPolicy. First set the clients' namespace in
+# network-policy.yaml and in ../../grpc/server.yaml:
 #
 #   kubectl apply -k deploy/addon/grpc
 namespace: kube-system
 resources:
   - ../../grpc
   - network-policy.yaml
-patches:
-  - path: server.yaml

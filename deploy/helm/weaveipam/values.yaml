@@ -148,7 +148,6 @@ netbox:
 grpc:
   enabled: false
   # Only pods in these namespaces may call the server.
-  # Another pod network must enforce NetworkPolicies for that.
   namespaces: [nephio-system]
 
 monitoring:

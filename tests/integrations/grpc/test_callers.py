@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import tempfile
+from contextlib import aclosing
 from pathlib import Path
 
 import grpc
 import pytest
 
 from simulations.bench.daemons import single_daemon, start
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.pod_cluster import PodCluster
 from simulations.testbeds.ports import free_port
+from simulations.testbeds.waiting import wait_until
 from support.grpc_calls import Caller, refusal, serving
+from weaveipam.client.errors import RefusedError
+from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.callers import address_of
+from weaveipam.integrations.grpc.callers import Callers, address_of
+from weaveipam.kube.client import NAMESPACES, PODS, Client, Kind
 
 OUTSIDE = {"namespace": "tenant", "pod": "web"}, {"namespace": "nephio", "service": "web"}
 
@@ -38,6 +46,97 @@ async def test_only_pods_of_the_namespace_may_call() -> None:
                 assert (await answer() == "UNAUTHENTICATED") is (labels in OUTSIDE), labels
                 daemon.ask("DELETE", "/v1/allocations/client")
             assert await answer() == "UNAUTHENTICATED"
+
+
+NO_SANDBOX = {"conditions": [{"type": "PodReadyToStartContainers", "status": "False"}]}
+CLAIMED = {"k8s.v1.cni.cncf.io/network-status": '[{"ips": ["10.244.0.9"]}]'}
+
+
+async def create_pods(client: Client) -> None:
+    """Creates the pods of another pod network."""
+
+    async def create(
+        namespace: str,
+        *addresses: str,
+        host_network: bool = False,
+        annotations: object = None,
+        **status: object,
+    ) -> None:
+        metadata = {"generateName": "pod-", "annotations": annotations}
+        spec = {
+            "nodeName": "node-1",
+            "hostNetwork": host_network,
+            "containers": [{"name": "c", "image": "c"}],
+        }
+        pod = await client.create(PODS, {"metadata": metadata, "spec": spec}, namespace)
+        status = {
+            "phase": "Running",
+            "podIP": addresses[0],
+            "podIPs": [{"ip": a} for a in addresses],
+            **status,
+        }
+        await client.patch(PODS, pod["metadata"]["name"], {"status": status}, namespace, part="status")
+
+    for namespace in ("nephio", "tenant"):
+        await client.create(NAMESPACES, {"metadata": {"name": namespace}})
+        await client.create(Kind("serviceaccounts"), {"metadata": {"name": "default"}}, namespace)
+    await create("nephio", "10.244.0.1", "fd00::1", annotations=CLAIMED)
+    await create("tenant", "10.244.0.1", phase="Succeeded")
+    await create("nephio", "10.244.0.2", phase="Pending")
+    await create("tenant", "10.244.0.3")
+    await create("nephio", "10.244.0.4", host_network=True)
+    await create("nephio", "10.244.0.5", phase="Failed")
+    await create("nephio", "10.244.0.6", **NO_SANDBOX)
+    await create("nephio", "10.244.0.7", "fd00::7")
+    await create("tenant", "10.244.0.7", "fd00::7")
+    await create("nephio", "10.32.0.10")
+    await create("nephio", "10.32.0.11")
+
+
+@pytest.mark.slow
+@pytest.mark.root
+def test_the_pods_of_another_pod_network_are_recognized(own_api_server: ApiServer, tmp_path: Path) -> None:
+    """A client is admitted only if a pod of the namespace has its address now, and no other pod may."""
+    expected = {
+        "10.244.0.1": "admitted",  # although a tenant's finished pod still shows it
+        "[fd00::1]": "admitted",
+        "10.244.0.2": "admitted",  # an init container
+        "10.244.0.3": "unauthorized",  # a tenant's pod
+        "10.244.0.4": "unauthorized",  # the node's address
+        "10.244.0.5": "unauthorized",  # a finished pod
+        "10.244.0.6": "unauthorized",  # a pod that has lost its sandbox
+        "10.244.0.7": "unauthorized",  # reused by a tenant, before the first pod's status was updated
+        "[fd00::7]": "unauthorized",
+        "10.244.0.8": "unauthorized",  # unknown
+        "10.244.0.9": "unauthorized",  # only in an annotation
+        "10.32.0.10": "unauthorized",  # allocated to a tenant's pod that has no status yet
+        "10.32.0.11": "admitted",  # a tenant has it only on a secondary network
+    }
+
+    async def answer(address: str) -> str:
+        async with aclosing(InternalClient(str(daemon.socket))) as client:
+            try:
+                await Callers(client, ["other", "nephio"], wait_s=0.5).admit(f"ip:{address}:4000")
+            except RefusedError as error:
+                return error.reason
+        return "admitted"
+
+    async def answers() -> dict[str, str]:
+        return dict(zip(expected, await asyncio.gather(*map(answer, expected)), strict=True))
+
+    with PodCluster(tmp_path, own_api_server.kubeconfig, 1) as cluster:
+        cluster.administer(create_pods)
+        daemon = cluster.daemons["node-1"]
+        daemon.start()
+        daemon.wait_ready()
+        for interface, address in (("eth0", "10.32.0.10"), ("net1", "10.32.0.11")):
+            request = {"key": f"cni/net/c/{interface}", "labels": OUTSIDE[0], "address": address}
+            daemon.ask("POST", "/v1/allocations", request)
+
+        assert asyncio.run(answers()) == expected
+
+        cluster.has_api_server = False
+        wait_until(lambda: asyncio.run(answer("10.244.0.1")) == "not-ready")
 
 
 @pytest.mark.parametrize(

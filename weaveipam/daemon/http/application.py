@@ -55,6 +55,7 @@ from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
 from weaveipam.daemon.http.pledges import routes as pledge_routes
+from weaveipam.daemon.http.pods import routes as pod_routes
 from weaveipam.daemon.http.pool_guard import enforce_scope
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
@@ -186,6 +187,7 @@ def _common_routes(ask: Ask, metrics: Metrics) -> list[web.RouteDef]:
         *release_routes(ask),
         *backup_routes(ask),
         *pledge_routes(ask),
+        *pod_routes(),
         *routing_routes(ask),
         *event_routes(),
         *change_routes(ask),

@@ -547,6 +547,18 @@ _INTERNAL = {
         refusals=(404,),
         is_internal=True,
     ),
+    "find_pods": Operation(
+        "GET /v1/pods",
+        list[str],
+        "List the Kubernetes pods that use an IP address, as `NAMESPACE/NAME`. The list is empty unless one"
+        " of them is in `namespaces`. Pods in the host's network and finished pods are omitted.",
+        {
+            "address": schema.ADDRESS.with_description("The address.").with_example("10.32.0.7").required(),
+            "namespaces": parameters.NAMESPACES.with_example("nephio-system").required(),
+            "wait": parameters.WAIT_FOR_POD,
+        },
+        is_internal=True,
+    ),
     "report_node": Operation(
         "POST /v1/announcements",
         responses.Announcements,

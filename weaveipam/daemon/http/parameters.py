@@ -43,9 +43,9 @@ def _parse_time(query: Fields, name: str) -> int:
     return query.reject(name, f"expected a time such as 2026-12-22T14:03:00Z, not {query.get(name)!r}")
 
 
-def _parse_pool_names(query: Fields, name: str) -> tuple[str, ...]:
+def _parse_names(query: Fields, name: str) -> tuple[str, ...]:
     return tuple(
-        sorted({query.check_text(name, pool, NAME_CHARACTERS_MAX) for pool in query.text(name).split(",")})
+        sorted({query.check_text(name, part, NAME_CHARACTERS_MAX) for part in query.text(name).split(",")})
     )
 
 
@@ -69,6 +69,7 @@ WAIT_FOR_DECISION = seconds(
     "Seconds to wait for the members to agree. After a timeout, nothing is changed.", WAIT_S, WAIT_S_MAX
 )
 WAIT_FOR_MEMBERS = seconds("Seconds to wait for the members to respond.", MEMBERS_WAIT_S, WAIT_S_MAX)
+WAIT_FOR_POD = seconds("Seconds to wait for a kubelet to report the address.", 0.0, POLL_S_MAX)
 WAIT_FOR_CHANGE = seconds("With `after`: seconds to wait for a change.", WAIT_S, POLL_S_MAX)
 LOCAL = flag("Whether to query only this daemon.")
 DRAIN = flag(
@@ -91,9 +92,10 @@ FAMILY = Field("Return only this IP family.", {"type": "integer", "enum": [*map(
 POOL_NAMES = Field(
     "Comma-separated pool names. Default: all pools that can be routed.",
     {"type": "string", "minLength": 1},
-    _parse_pool_names,
+    _parse_names,
     default=(),
 )
+NAMESPACES = Field("Comma-separated Kubernetes namespaces.", {"type": "string", "minLength": 1}, _parse_names)
 LINKS = Field(
     "Used only by `weaveipam routes` 0.1.0, to report the node's interfaces. The value is `none`,"
     " or CIDRs with `,` between those of one interface and `;` between interfaces.",

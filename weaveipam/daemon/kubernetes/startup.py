@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import NamedTuple
@@ -23,6 +23,7 @@ from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
 from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
+from weaveipam.daemon.kubernetes.pod_locator import PodLocator
 from weaveipam.daemon.kubernetes.registration import Registration
 from weaveipam.daemon.kubernetes.services.calico import detections
 from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
@@ -59,6 +60,7 @@ class KubernetesParts(NamedTuple):
     preview: Callable[..., Awaitable[list[AnnouncementPreview]]] | None = None
     hand_over: Callable[[], Awaitable[None]] | None = None
     """Delays a requested exit while Service addresses move away."""
+    find_pods: Callable[[str, Collection[str], float], Awaitable[list[str]]] | None = None
 
 
 def _calico_detections(node: NodeWatch, pods: PodCache) -> list[CalicoDetection] | None:
@@ -134,4 +136,5 @@ async def start_kubernetes(
         note_revision,
         partial(preview, client, services.read_view),
         services.hand_over,
+        PodLocator(client).find,
     )

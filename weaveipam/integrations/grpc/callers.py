@@ -1,8 +1,9 @@
 """
 Restricts the plaintext gRPC port to pods in certain namespaces, since its clients cannot send a token.
 
-A caller is identified by its source address, because the daemons know which pod has each address. A TCP
-client cannot spoof its address, since it has to receive the responses.
+A caller is identified by its source address. The daemons know the pods that got their address from weaveipam,
+even while the API server is down, and ask the API server about the others. A TCP client cannot spoof its
+address, since it has to receive the responses.
 """
 
 from __future__ import annotations
@@ -14,11 +15,13 @@ from urllib.parse import unquote
 
 from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.client.results import Allocation
+from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
 WAIT_S = 2.0
-"""Seconds that a lookup waits for unreachable daemons."""
+"""Seconds that a lookup waits for unreachable daemons, or for the kubelet to report a new pod's address."""
 ADMITTED_S = 60.0
 """Seconds for which an admitted connection is not checked again."""
 
@@ -26,9 +29,10 @@ ADMITTED_S = 60.0
 class Callers:
     """Authorizes callers by looking up the pod that has their source address."""
 
-    def __init__(self, daemon: InternalClient, namespaces: Collection[str]) -> None:
+    def __init__(self, daemon: InternalClient, namespaces: Collection[str], wait_s: float = WAIT_S) -> None:
         self._daemon = daemon
         self._namespaces = namespaces
+        self._wait_s = wait_s
         self._admitted: dict[str, float] = {}
         """
         The monotonic time at which each peer's admission expires.
@@ -42,27 +46,48 @@ class Callers:
         if now < self._admitted.get(peer, now):
             return
         address = address_of(peer)
-        label_sets = await self._labels_at(address)
-        if not label_sets:
+        if not await self._is_allowed(address):
             detail = (
-                f"weaveipam has not allocated {address}, so the client's namespace is unknown. Beside "
-                "another pod network, replace --nephio-namespace of `weaveipam grpc` with a NetworkPolicy, "
-                "as deploy/addon/grpc does."
-            )
-            raise RefusedError(UNAUTHORIZED, detail)
-        if not all("pod" in labels and labels.get("namespace") in self._namespaces for labels in label_sets):
-            detail = (
-                f"{address} is not a pod in the namespace {' or '.join(self._namespaces)}. Specify the "
-                "client's namespace with --nephio-namespace of `weaveipam grpc`."
+                f"{address} is not known as the address of a pod in the namespace "
+                f"{' or '.join(self._namespaces)}. Specify the client's namespace with --nephio-namespace of "
+                "`weaveipam grpc`. The client must not use hostNetwork, and its address must not be "
+                "masqueraded."
             )
             raise RefusedError(UNAUTHORIZED, detail)
         self._admitted = {known: until for known, until in self._admitted.items() if now < until}
         self._admitted[peer] = now + ADMITTED_S
 
-    async def _labels_at(self, address: str) -> list[dict[str, str]]:
-        """Returns the labels of each allocation of an address. Raises `RefusedError` if that is unknown."""
+    async def _is_allowed(self, address: str) -> bool:
+        """Returns whether only allowed pods have an address. Raises `RefusedError` if that is unknown."""
+        allocations = await self._allocations_at(address)
+        if allocations and all(self._is_of_allowed_pod(allocation) for allocation in allocations):
+            return True
+        # An allocation is more current than a pod's status. But a tenant's secondary network may overlap
+        # another pod network, and must not lock out that network's pods.
+        if not all(map(_is_secondary, allocations)):
+            return False
+        pods = await self._pods_at(address)
+        return bool(pods) and all(pod.partition("/")[0] in self._namespaces for pod in pods)
+
+    def _is_of_allowed_pod(self, allocation: Allocation) -> bool:
+        return "pod" in allocation.labels and allocation.labels.get("namespace") in self._namespaces
+
+    async def _pods_at(self, address: str) -> list[str]:
         try:
-            response = await self._daemon.lookup(address, partial=True, wait=WAIT_S)
+            return await self._daemon.find_pods(address, self._namespaces, self._wait_s)
+        except RefusedError as error:
+            if error.reason != Reason.NOT_FOUND:
+                raise
+        detail = (
+            f"the pod with the address {address} is not known, because the daemon on the server's node runs "
+            "an earlier release. Call again when that daemon has been upgraded."
+        )
+        raise RefusedError(Reason.NOT_READY, detail)
+
+    async def _allocations_at(self, address: str) -> list[Allocation]:
+        """Returns the allocations of an address. Raises `RefusedError` if they are unknown."""
+        try:
+            response = await self._daemon.lookup(address, partial=True, wait=self._wait_s)
         except DaemonError as error:
             if error.reason in {Reason.NOT_FOUND, Reason.NO_SUCH_POOL}:
                 return []
@@ -73,7 +98,12 @@ class Callers:
                 "Call again."
             )
             raise RefusedError(Reason.NOT_READY, detail)
-        return [dict(allocation.labels) for allocation in response.allocations]
+        return [*response.allocations]
+
+
+def _is_secondary(allocation: Allocation) -> bool:
+    """Returns whether an allocation is for a secondary interface. A CNI key ends with the interface."""
+    return allocation.key.startswith(CNI) and not allocation.key.endswith("/eth0")
 
 
 def address_of(peer: str) -> str:

@@ -2,7 +2,6 @@
 {{- include "weaveipam.applyDefaults" . }}
 {{- $patch := include "weaveipam.grpcPatch" . }}
 {{- if not .Values.podNetwork.enabled }}
-  {{- $patch = .Files.Get "manifests/addon/grpc/server.yaml" }}
   {{- $policy := .Files.Get "manifests/addon/grpc/network-policy.yaml" | fromYaml }}
   {{- $clients := (first (first $policy.spec.ingress).from).namespaceSelector }}
   {{- $_ := set (first $clients.matchExpressions) "values" .Values.grpc.namespaces }}

@@ -1,4 +1,4 @@
-# The port's only access control. If the pod network does not enforce NetworkPolicies, every pod can call it.
+# Lets the clients reach the server, which checks their namespace too. List the same namespaces as there.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
-from cni.codes import CONFIGURATION_REMEDIES, CniError, Code
+from cni.codes import CONFIGURATION_REMEDIES, CniError, Code, manifest_error
 from cni.virtual_machines import machine_of
 from ring.address import Family, parse_address, parse_cidr
 from weaveipam.core.protocol.values import Pool
@@ -141,7 +141,7 @@ class AnnotationValue:
 
     def error(self, problem: str, remedy: str = "correct the annotation") -> CniError:
         """Returns the error that rejects this value."""
-        return CniError(Code.BAD_CONFIG, f"{self.text}: {problem}", remedy)
+        return manifest_error(f"{self.text}: {problem}", remedy)
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +165,10 @@ class Choice:
         if not texts or error.code is Code.TRY_LATER:
             return error
         remedy = "" if error.details in CONFIGURATION_REMEDIES else error.details
-        return CniError(error.code, f"{' and '.join(texts)}: {error.message}", remedy, error.findings)
+        chooses_addresses = self.pools or self.addresses or self.families
+        blame = error.blame_for_manifest_request() if chooses_addresses else error.blame
+        message = f"{' and '.join(texts)}: {error.message}"
+        return CniError(error.code, message, remedy, error.findings, blame=blame)
 
 
 NO_CHOICE = Choice()
@@ -242,7 +245,7 @@ def _parse_value(form: Syntax, value: str, text: str) -> tuple[str, ...]:
     except (ValueError, RecursionError):
         values = None
     if not isinstance(values, list) or not all(isinstance(item, str) and item for item in values):
-        raise CniError(Code.BAD_CONFIG, f"{text}, which has the wrong form", f"write {form.expected}")
+        raise manifest_error(f"{text}, which has the wrong form", f"write {form.expected}")
     return tuple(values)
 
 
@@ -252,7 +255,7 @@ def _reject_misspelled(annotations: Mapping[str, str], prefix: str, owner: str) 
     for key in annotations:
         name = key.removeprefix(start)
         if key.startswith(start) and name not in _OWN_NAMES and (meant := did_you_mean(name, _OWN_NAMES)):
-            raise CniError(Code.BAD_CONFIG, f"annotation {key} of {owner} is unknown.{meant}")
+            raise manifest_error(f"annotation {key} of {owner} is unknown.{meant}")
 
 
 def addresses_of(parsed: AnnotationValue) -> tuple[tuple[Family, int], ...]:

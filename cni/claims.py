@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from cni.add_request import AddRequest
 from cni.annotations import PRIMARY_INTERFACE, QUOTED_CHARACTERS_MAX
-from cni.codes import CniError, Code
+from cni.codes import manifest_error
 from cni.ipam import exact_want
 from ring.address import Family
 from weaveipam.core.protocol.keys import claim_name, claim_of_name
@@ -68,7 +68,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
                     f"{where} specifies the IPAMClaim {name[:QUOTED_CHARACTERS_MAX]!r}, "
                     "which is not a valid object name"
                 )
-                raise CniError(Code.BAD_CONFIG, problem, "correct the annotation")
+                raise manifest_error(problem, "correct the annotation")
             return IpamClaim(pod.namespace, name, shared=VM_ANNOTATION in pod.annotations)
     return None
 

@@ -24,7 +24,7 @@ Defines the CNI error codes, and translates the allocator's refusals into CNI er
 from __future__ import annotations
 
 from collections.abc import Mapping
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 from typing import TypeVar
 
 from weaveipam.core.protocol.findings import Reference
@@ -52,11 +52,31 @@ class Code(IntEnum):
     DIFFERENT = 105
 
 
+class Blame(Enum):
+    """Who has caused an error. An error that blames the manifest pages nobody."""
+
+    UNKNOWN = auto()
+    MANIFEST = auto()
+    """The annotations of the pod or its namespace, or a NetworkAttachmentDefinition that the pod uses."""
+    CLUSTER = auto()
+    """The node or the controller, even if the code and the pod's annotations suggest otherwise."""
+
+
+_REQUEST_CODES = frozenset({Code.INCOMPATIBLE_VERSION, Code.CANNOT_DECODE, Code.BAD_CONFIG, Code.IN_USE})
+"""The codes that say that a request is wrong, as opposed to a full pool or an unavailable daemon."""
+
+
 class CniError(WeaveipamError):
     """A failed CNI call. The code indicates whether the runtime, the operator or the cluster can fix it."""
 
     def __init__(
-        self, code: Code, message: str, details: str = "", findings: tuple[Reference, ...] = ()
+        self,
+        code: Code,
+        message: str,
+        details: str = "",
+        findings: tuple[Reference, ...] = (),
+        *,
+        blame: Blame = Blame.UNKNOWN,
     ) -> None:
         super().__init__(message)
         self.code = code
@@ -66,6 +86,18 @@ class CniError(WeaveipamError):
         """Advice for the operator. It may be empty."""
         self.findings = findings
         """The findings that would explain the error."""
+        self.blame = blame
+
+    def blame_for_manifest_request(self) -> Blame:
+        """Returns who has caused this error, given that the pod's manifest has chosen what to request."""
+        if self.blame is Blame.UNKNOWN and self.code in _REQUEST_CODES:
+            return Blame.MANIFEST
+        return self.blame
+
+
+def manifest_error(message: str, details: str = "") -> CniError:
+    """Returns the error for an invalid annotation."""
+    return CniError(Code.BAD_CONFIG, message, details, blame=Blame.MANIFEST)
 
 
 # The code and the advice for each refusal. The advice is empty if the daemon's message already contains some.

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from enum import Enum, auto
 
 from cni.add_request import AddRequest
-from cni.codes import CniError, Code
+from cni.codes import Blame, CniError, Code
 from cni.nad import summarize_ipam
 from ring.address import Family, Range, format_range, subtract, union
 from weaveipam.core.protocol.findings import OBJECT_UNSERVED, Reference
@@ -86,7 +86,9 @@ class NadStatus:
             findings += (Reference(OBJECT_UNSERVED, f"NetworkAttachmentDefinition {problem.nad}"),)
         elif uncovered:
             details = _advise(published, request)
-        return CniError(error.code, message, details, findings)
+        # A valid NAD without a pool means that the controller is not doing its job.
+        blame = Blame.CLUSTER if details in {_WAIT_ADVICE, _GENERAL_ADVICE} else error.blame
+        return CniError(error.code, message, details, findings, blame=blame)
 
     async def _read(self) -> NadProblems | _Missing:
         """Returns the cached state. Concurrent calls share one request, and failures are cached too."""

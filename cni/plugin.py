@@ -196,7 +196,13 @@ class Plugin:
         if verb is Verb.VERSION:
             return result.format_versions(version_of(stdin, VERSIONS[-1]))
         if verb is Verb.ADD:
-            return await self._add(environment, call)
+            try:
+                return await self._add(environment, call)
+            except CniError as error:
+                # On Kubernetes, a pod chooses the configuration of its secondary interfaces.
+                if self._find is not None and environment.ifname != PRIMARY_INTERFACE:
+                    error.blame = error.blame_for_manifest_request()
+                raise
         network = read_network(verb, stdin)
         key = network.key(environment.container_id, environment.ifname)
         if verb is Verb.DEL:

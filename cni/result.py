@@ -12,13 +12,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from cni.codes import CniError
+from cni.codes import Blame, CniError
 from cni.gateways import link_settings
 from cni.ipam import Ipam, Route
 from cni.netconf import SINGLE_ADDRESS_VERSIONS, VERSIONS, Network
 from ring.address import Family, format_address
 from weaveipam.config.pool_definition import DnsDefinition
 from weaveipam.config.pool_printer import attributes_table
+from weaveipam.core.protocol.findings import POD_REJECTION
 from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
 
 
@@ -117,10 +118,11 @@ def format_versions(version: str) -> bytes:
 
 def format_error(version: str, error: CniError) -> bytes:
     """Returns the output for an error, in the format of the specification."""
-    document = {"cniVersion": version, "code": int(error.code), "msg": error.message}
+    message = f"{POD_REJECTION}: {error.message}" if error.blame is Blame.MANIFEST else error.message
+    document = {"cniVersion": version, "code": int(error.code), "msg": message}
     if error.details:
         # Runtimes print both as `msg; details`.
-        document["msg"] = error.message.removesuffix(".")
+        document["msg"] = message.removesuffix(".")
         document["details"] = error.details
     return _encode(document)
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from functools import lru_cache
 
-from cni.codes import CniError, Code
+from cni.codes import Blame, CniError, Code
 from cni.lastroutes import LastRoutes
 from cni.netconf import Network
 from ring.address import Family, Range, format_address, parse_cidr
@@ -143,7 +143,9 @@ def reject_unrouted(state: State | None, allocation: Allocation) -> None:
         problem = f"weaveipam routes does not route pool {assigned.pool}, so {address} could not be reached"
         other = "specify a routed pool in ipam.pools or in the annotation weaveipam.io/pools"
         if why := state.unrouted.get(assigned.pool):
-            raise CniError(Code.BAD_CONFIG, f"{problem}: {why}", f"to start the pod, {other}")
+            raise CniError(
+                Code.BAD_CONFIG, f"{problem}: {why}", f"to start the pod, {other}", blame=Blame.CLUSTER
+            )
         add = f"add {assigned.pool} to routes.pools in the configuration file and restart weaveipam routes"
         if assigned.gateway is None:
             add = f"give the pool a gateway if routes.pools has *, otherwise {add}"

@@ -480,6 +480,46 @@ async def test_a_refusal_names_the_annotation(allocator: Any, make_call: MakeCal
     plugin = Plugin(allocator.ask, find)
     error = await refused(plugin, make_call("ADD", CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0"))
 
-    assert "annotation weaveipam.io/pools of namespace shop is green: no pool green" == error["msg"]
+    assert (
+        "pod request rejected: annotation weaveipam.io/pools of namespace shop is green: no pool green"
+        == error["msg"]
+    )
     assert 7 == error["code"]
     assert "details" not in error, "the configuration is right"
+
+
+POOLS, STATIC = {"weaveipam.io/pools": "green"}, {"weaveipam.io/addresses": "10.0.0.9"}
+
+
+@pytest.mark.parametrize(
+    ("annotations", "interface", "reason", "is_blamed"),
+    [
+        (POOLS, "eth0", Reason.NO_SUCH_POOL, True),
+        (POOLS, "eth0", Reason.INVALID, True),
+        (STATIC, "eth0", Reason.IN_USE, True),
+        ({"weaveipam.io/pols": "green"}, "eth0", Reason.NOT_READY, True),
+        ({"weaveipam.io/addresses": "10.0.9"}, "eth0", Reason.NOT_READY, True),
+        ({}, "net1", Reason.NO_SUCH_POOL, True),
+        ({}, "eth0", Reason.NO_SUCH_POOL, False),
+        ({"weaveipam.io/sticky": "false"}, "eth0", Reason.NO_SUCH_POOL, False),
+        (POOLS, "eth0", Reason.EXHAUSTED, False),
+        (POOLS, "eth0", Reason.NOT_READY, False),
+        (STATIC, "eth0", Reason.NOT_OWNER, False),
+        ({}, "net1", Reason.NOT_READY, False),
+    ],
+)
+async def test_an_error_says_whether_the_manifest_is_to_blame(
+    make_call: MakeCall, annotations: dict[str, str], interface: str, reason: Reason, *, is_blamed: bool
+) -> None:
+    """Only a wrong request that the pod has chosen is marked, because such an error pages nobody."""
+
+    async def find(namespace: str, name: str, uid: str) -> PodLookup:
+        return PodLookup(Pod(namespace, name, uid, {}, annotations, (), False, False, ""), None)
+
+    async def refuse(_request: object) -> Refusal:
+        return Refusal(reason, "because")
+
+    call = make_call("ADD", CNI_IFNAME=interface, CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-0")
+    error = await refused(Plugin(refuse, find), call)
+
+    assert error["msg"].startswith("pod request rejected: ") is is_blamed

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cni.codes import CniError
+from cni.codes import Blame, CniError
 from cni.fields import Block
 from cni.lastroutes import LastRoutes
 from cni.netconf import Network
@@ -45,8 +45,10 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
     running.publish(
         State(ready=True, detail="", prefixes=("10.0.0.0/24",), unrouted={"six": "hosts have it"})
     )
-    with pytest.raises(CniError, match="could not be reached: hosts have it"):
+    with pytest.raises(CniError, match="could not be reached: hosts have it") as outage:
         reject_unrouted(read_routes(ptp), BOTH)
+    assert caught.value.blame_for_manifest_request() is Blame.MANIFEST
+    assert outage.value.blame_for_manifest_request() is Blame.CLUSTER
     running.close()
 
     assert "give the pool a gateway if routes.pools has *" in caught.value.details

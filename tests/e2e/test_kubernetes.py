@@ -176,7 +176,10 @@ def choose_addresses(stage: Stage, kubelet: Kubelet) -> None:
         "exact": ({"annotations": {"weaveipam.io/addresses": "10.32.9.1"}}, "10.32.9.1/16"),
         "wrong": (
             {"annotations": {"weaveipam.io/pools": "name"}},
-            "annotation weaveipam.io/pools of pod default/wrong is name: network default has no pool name.",
+            (
+                "pod request rejected: annotation weaveipam.io/pools of pod default/wrong is name: network "
+                "default has no pool name."
+            ),
         ),
     }
     for name, (about, expected) in pods.items():

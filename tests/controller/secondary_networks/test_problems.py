@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
+from cni.codes import Blame
 from cni.framing import Call
 from cni.nad import NadIpam, read_nad
 from cni.nadstatus import NadStatus
@@ -66,7 +67,9 @@ class Host:
         variables |= {"CNI_NETNS": "/run/netns/x", "CNI_PATH": "/opt/cni/bin"}
         variables["CNI_ARGS"] = f"K8S_POD_NAMESPACE=web;K8S_POD_NAME=p{self._count}"
         stdin = configuration(ipam, runtimeConfig={"ips": [ip] if ip else []})
-        reply = json.loads((await self._plugin.handle(Call(variables, stdin.encode()))).stdout)
+        result = await self._plugin.handle(Call(variables, stdin.encode()))
+        self.blame = result.error and result.error.blame_for_manifest_request()
+        reply = json.loads(result.stdout)
         return "{code}: {msg}; {details}".format_map(reply) if "code" in reply else ""
 
 
@@ -114,7 +117,9 @@ async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> No
         assert error.startswith("7: no pool ")
         assert WAIT in error
         assert "pods" not in error
+    assert host.blame is Blame.CLUSTER, "the controller has not created the pool"
     assert "has no range, so create a WeavePool" in await host.add({}, "192.168.2.11/24")
+    assert host.blame is Blame.MANIFEST
     wider = {"range": "192.168.9.1-192.168.9.5/24"}
     assert ["", ""] == [await host.add(SMALL), await host.add(SMALL)]
     assert (await host.add(SMALL)).startswith("100: range 192.168.9.1-192.168.9.2 is full")

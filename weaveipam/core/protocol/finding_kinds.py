@@ -72,7 +72,7 @@ _NAMES = {
     """,
     Kind("kubernetes", "warning"): """
         migration-pending kubernetes-unchecked service-degraded service-finalizer-left policies-not-enforced
-        service-contested
+        service-contested pod-rejected
     """,
     Kind("netbox", "critical", "WeaveipamNetBoxProblem"): "netbox-taken",
     Kind("netbox", "warning"): """

@@ -25,6 +25,12 @@ ABSENCE_KINDS = (*SILENT_KINDS, "no-quorum")
 STARTUP_KINDS = (NOT_READY, "routes-stopped")
 """The kinds that a member can report about itself while it restarts."""
 REQUESTS_REFUSED = "requests-refused"
+POD_REJECTION = "pod request rejected"
+"""
+The start of a CNI error that a pod's own manifest has caused.
+
+The cluster scan sees only the text of the kubelet's events, and reports such a pod as `pod-rejected`.
+"""
 OBJECT_UNSERVED = "object-unserved"
 SERVICE_UNANNOUNCED = "service-unannounced"
 SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)

@@ -616,6 +616,31 @@ def test_the_advice_follows_the_failing_plugin(plugin: str, error: str, advice: 
     assert advice in str(found.advice)
 
 
+MULTUS = "Multus: [shop/web/1a2b]: error loading k8s delegates k8s args: "
+NO_NAD = (
+    f"{MULTUS}TryLoadPodDelegates: error in getting k8s network for pod: GetNetworkDelegates: failed getting "
+    "the delegate: getKubernetesDelegate: cannot find a network-attachment-definition (lna) in namespace "
+    "(shop): "
+)
+
+
+@pytest.mark.parametrize(
+    ("message", "kind"),
+    [
+        ("pod request rejected: annotation weaveipam.io/pools of pod a/b is x: no pool x", "pod-rejected"),
+        ("annotation weaveipam.io/pools of pod a/b is x: pool x is full", "pod-without-network"),
+        (f'{NO_NAD}network-attachment-definitions.k8s.cni.cncf.io "lna" not found', "pod-rejected"),
+        (f"{NO_NAD}connection refused", "pod-without-network"),
+        (f"{MULTUS}parsePodNetworkAnnotation: failed to mac: invalid MAC address", "pod-rejected"),
+    ],
+)
+def test_only_a_pod_that_is_not_to_blame_is_an_outage(message: str, kind: str) -> None:
+    """A pod that is rejected for its own manifest has its own kind, and does not hide an outage beside it."""
+    stuck = [sandboxes.StuckPod("n/other", "a", NO_PLUGIN), sandboxes.StuckPod("n/p", "a", message)]
+
+    assert [sandboxes.POD_STUCK, kind] == [found.kind for found in sandboxes.findings(stuck, (), NAMESPACE)]
+
+
 async def test_a_finding_omits_the_configuration_of_multus(site: Site) -> None:
     """A finding ends with the error, although Multus appends its own configuration to the message."""
     await site.set_arguments("--no-pod-network")

@@ -10,11 +10,17 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from weaveipam.client.cluster_problems import ClusterProblem
-from weaveipam.core.protocol.findings import FINDINGS_MAX, REQUESTS_REFUSED, Reference, one_line
+from weaveipam.core.protocol.findings import (
+    FINDINGS_MAX,
+    POD_REJECTION,
+    REQUESTS_REFUSED,
+    Reference,
+    one_line,
+)
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.check.cluster import make_problem
 from weaveipam.daemon.kubernetes.check.nodes import Host, NodeState, read_nodes
@@ -24,7 +30,7 @@ from weaveipam.daemon.kubernetes.pod_cache import MIRROR_ANNOTATION
 from weaveipam.kube.client import ANY_VERSION, EVENTS, PODS, Client, Object
 from weaveipam.kube.discovery import DAEMON_SET
 
-POD_STUCK = "pod-without-network"
+POD_STUCK, POD_REJECTED = "pod-without-network", "pod-rejected"
 FAILING_S = 60.0
 """Seconds for which a pod's network setup must have failed before it is reported."""
 NAMESPACES_MAX = 10
@@ -51,6 +57,14 @@ _PLUGIN = re.compile(r'(?:plugin type=|failed to find plugin )\\*"([\w.-]+)')
 _OUR_PLUGINS = re.compile("weaveipam.*|loopback|portmap|ptp|whereabouts")
 _DELEGATING_PLUGINS = re.compile("multus.*|.*vlan|.*sriov|bridge|dummy|host-device|ipoib|ovs|tap")
 """Matches the plugins that call an IPAM plugin, and so report our errors under their own name."""
+_BLAMES_MANIFEST = re.compile(
+    f"{POD_REJECTION}: "
+    r"|error loading k8s delegates.*("
+    r"cannot find a network-attachment-definition .* not found|parsePodNetworkAnnotation: "
+    r"|failed to parse (IP address|CIDR)|annotation violates permission|more than one default network"
+    r"|LoadDelegateNetConf: |GetCNIConfig: )"
+)
+"""Matches the errors with which we or Multus reject a pod's annotations or NetworkAttachmentDefinitions."""
 
 
 class StuckPod(NamedTuple):
@@ -149,26 +163,39 @@ def findings(
 
     Pods on the nodes of `node_findings` are only a symptom, because those findings say what is wrong there.
     """
+    rejected = [pod for pod in stuck if _BLAMES_MANIFEST.search(pod.message)]
+    stuck = [pod for pod in stuck if not _BLAMES_MANIFEST.search(pod.message)]
     explained_nodes = {name for finding in node_findings for name in finding.nodes}
     stuck_nodes = {pod.node for pod in stuck}
     for finding in node_findings:
         if not stuck_nodes.isdisjoint(finding.nodes):
             yield ClusterProblem(POD_STUCK, "Pods have no network.", causes=(Reference(finding.kind),))
+    for pods in _most_frequent(pod for pod in stuck if pod.node not in explained_nodes):
+        advice = _advise(pods[0].message, min(pod.node for pod in pods), namespace)
+        yield _describe(POD_STUCK, pods, advice)
+    for pods in _most_frequent(rejected):
+        advice = "Correct the annotations or the NetworkAttachmentDefinition, or create what they refer to."
+        yield _describe(POD_REJECTED, pods, advice)
+
+
+def _most_frequent(pods: Iterable[StuckPod]) -> list[list[StuckPod]]:
+    """Groups pods by their error, and returns the largest groups."""
     groups: dict[str, list[StuckPod]] = {}
-    for pod in stuck:
-        if pod.node not in explained_nodes:
-            # Multus and CRI-O put the pod's name and IDs into their messages.
-            words = (word for word in pod.message.split() if word.isalpha())
-            groups.setdefault(" ".join((_other_plugin(pod.message), *words)), []).append(pod)
-    for pods in sorted(groups.values(), key=len, reverse=True)[:FINDINGS_MAX]:
-        names, nodes = listed([pod.name for pod in pods]), tuple(sorted({pod.node for pod in pods}))
-        subject = f"Pods {names} have" if pods[1:] else f"Pod {names} has"
-        message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
-        cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
-        causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
-        yield make_problem(
-            POD_STUCK, cause, _advise(pods[0].message, nodes[0], namespace), nodes, causes=causes
-        )
+    for pod in pods:
+        # Multus and CRI-O put the pod's name and IDs into their messages.
+        words = (word for word in pod.message.split() if word.isalpha())
+        groups.setdefault(" ".join((_other_plugin(pod.message), *words)), []).append(pod)
+    return sorted(groups.values(), key=len, reverse=True)[:FINDINGS_MAX]
+
+
+def _describe(kind: str, pods: Sequence[StuckPod], advice: str) -> ClusterProblem:
+    """Returns the finding for pods that have the same error."""
+    names, nodes = listed([pod.name for pod in pods]), tuple(sorted({pod.node for pod in pods}))
+    subject = f"Pods {names} have" if pods[1:] else f"Pod {names} has"
+    message = one_line(pods[0].message[-_MESSAGE_CHARACTERS_MAX:], _MESSAGE_CHARACTERS_MAX)
+    cause = f"{subject} had no network for over a minute, on {listed(nodes)}. The kubelet says: {message}"
+    causes = () if _NO_PLUGIN.search(pods[0].message) else (Reference(REQUESTS_REFUSED),)
+    return make_problem(kind, cause, advice, nodes, causes=causes)
 
 
 def _advise(message: str, node: str, namespace: str) -> str:

@@ -16,8 +16,9 @@ webhooks:
     # or deleted. An invalid pool does little harm: its status reports the error, and it cannot cause
     # duplicate IPs.
     failurePolicy: Ignore
-    # Allows for large pools, because the controller reads all their addresses.
-    timeoutSeconds: 10
+    # Allows for large pools, because the controller reads all their addresses. It must stay well below the
+    # controller's own timeout, or an unreachable webhook would fail the controller's changes to pools.
+    timeoutSeconds: 5
     clientConfig:
       service:
         name: weaveipam-webhook

@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 from weaveipam import __version__
+from weaveipam.kube.client import TIMEOUT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 BASE = ROOT / "deploy" / "kubernetes"
@@ -283,6 +284,14 @@ def test_every_right_has_a_reason(name: str) -> None:
 
     assert rules
     assert len(rules) == len(re.findall(r"^  # .+\n  - apiGroups:", text, re.MULTILINE))
+
+
+def test_the_controller_outwaits_an_unreachable_webhook() -> None:
+    """`failurePolicy: Ignore` helps only if the API server gives up before the controller does."""
+    objects = documents((ROOT / "deploy" / "claims-webhook" / "webhook.yaml").read_text())
+    webhooks = objects["ValidatingWebhookConfiguration", "weaveipam-webhook"]["webhooks"]
+
+    assert max(webhook["timeoutSeconds"] for webhook in webhooks) <= TIMEOUT_S / 2
 
 
 def test_the_preset_own_begins_with_the_default_settings() -> None:

@@ -222,13 +222,8 @@ def test_stale_copies_are_named_and_written_again(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", SWITCHES, ids=lambda options: " ".join(SWITCHES[options]))
 def test_a_switch_equals_its_kustomization(options: str, tmp_path: Path) -> None:
-    """Helm and kubectl install the same objects, except for roles that repeat the permissions for events."""
+    """Helm and kubectl install the same objects."""
     expected = kustomize(SWITCHES[options], tmp_path)
-    for kind, name in list(expected):
-        if kind == "Role" and name.endswith("-events"):
-            (rule,) = expected.pop((kind, name))["rules"]
-            assert rule in expected["ClusterRole", name.removesuffix("-events")]["rules"]
-            del expected["RoleBinding", name]
     assert comparable(expected) == comparable(template(options))
 
 

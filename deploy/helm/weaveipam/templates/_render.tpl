@@ -48,9 +48,6 @@ Prints the objects of some files.
     {{- else }}
       {{- include "weaveipam.keep" .object }}
     {{- end }}
-  {{- else if has $about.name (list "weaveipam-events" "weaveipam-controller-events") }}
-    {{- /* kubectl cannot prune a set with a second namespace. The ClusterRoles grant the same. */}}
-    {{- $wanted = false }}
   {{- end }}
   {{- if and $wanted .root.Values.enabled }}
     {{- $_ := merge $about (dict "labels" (include "weaveipam.labels" .root | fromYaml)) }}

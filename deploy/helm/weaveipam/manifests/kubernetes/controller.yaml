@@ -63,7 +63,7 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
-  # To emit a warning event in the namespace of each such policy.
+  # To warn about each such policy, and to report the progress of node removals and pool changes.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -136,10 +136,6 @@ rules:
     resources: [daemonsets]
     resourceNames: [weaveipam]
     verbs: [get, list, watch]
-  # To report the progress of node removals and pool changes.
-  - apiGroups: [""]
-    resources: [events]
-    verbs: [create, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -152,36 +148,6 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
   name: weaveipam-controller
-subjects:
-  - kind: ServiceAccount
-    name: weaveipam-controller
-    namespace: kube-system
----
-# Events for cluster-scoped resources are stored in the `default` namespace.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: weaveipam-controller-events
-  namespace: default
-  labels:
-    app.kubernetes.io/name: weaveipam-controller
-rules:
-  # To report the progress of node removals and pool changes.
-  - apiGroups: [""]
-    resources: [events]
-    verbs: [create, patch]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: weaveipam-controller-events
-  namespace: default
-  labels:
-    app.kubernetes.io/name: weaveipam-controller
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: weaveipam-controller-events
 subjects:
   - kind: ServiceAccount
     name: weaveipam-controller

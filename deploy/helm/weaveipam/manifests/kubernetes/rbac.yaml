@@ -102,12 +102,11 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch]
-  # To select pools by the labels and annotations of pods and namespaces. The UID of the daemons' namespace
-  # also shows whether a host's state comes from another Kubernetes cluster.
+  # To select pools by the labels and annotations of pods, and to identify the clients of the gRPC server.
   - apiGroups: [""]
-    resources: [pods, namespaces]
+    resources: [pods]
     verbs: [get, list, watch]
-  # To warn about pods that got the wrong addresses while the API server was unreachable.
+  # To warn about pods that got the wrong addresses, and to report why a node is waiting for its daemon.
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
@@ -137,6 +136,11 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # To select pools by the labels and annotations of namespaces. The UID of the daemons' namespace also shows
+  # whether a host's state comes from another Kubernetes cluster.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -148,36 +152,6 @@ roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: weaveipam
-subjects:
-  - kind: ServiceAccount
-    name: weaveipam
-    namespace: kube-system
----
-# Events for Nodes are stored in the `default` namespace.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: weaveipam-events
-  namespace: default
-  labels:
-    app.kubernetes.io/name: weaveipam
-rules:
-  # To report why a node is waiting for its daemon.
-  - apiGroups: [""]
-    resources: [events]
-    verbs: [create, patch]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: weaveipam-events
-  namespace: default
-  labels:
-    app.kubernetes.io/name: weaveipam
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: weaveipam-events
 subjects:
   - kind: ServiceAccount
     name: weaveipam

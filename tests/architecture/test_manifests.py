@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 from weaveipam import __version__
+from weaveipam.config.routes import load_routes
 from weaveipam.kube.client import TIMEOUT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -104,7 +105,7 @@ def test_kubectl_understands_the_base(version: str) -> None:
 @pytest.mark.skipif(modern is None, reason="no kubectl of release 1.21 or newer is installed")
 @pytest.mark.parametrize("name", presets())
 def test_presets_change_only_addresses_and_places(name: str, tmp_path: Path) -> None:
-    """A preset has all objects of the base, with its own configuration, directories and permissions."""
+    """A preset has all objects of the base, with its own settings, directories and permissions."""
     assert modern is not None
     objects, expected = render(modern, PRESETS / name), base()
     for key in objects.keys() - expected.keys():
@@ -114,6 +115,10 @@ def test_presets_change_only_addresses_and_places(name: str, tmp_path: Path) -> 
     assert agent_accepts(objects, config, tmp_path)
     assert tomllib.loads(config).keys() == {"pool", "routes"}
     expected["ConfigMap", "weaveipam"]["data"]["config.toml"] = config
+    if name == "openshift":
+        (routes,) = (container for container in pod(objects)["containers"] if container["name"] == "routes")
+        environ = {variable["name"]: variable["value"] for variable in routes.pop("env")}
+        assert load_routes({"pools": ("pods",)}, environ, None).close_tcp_ports == (22623, 22624)
     for each in (objects, expected):
         pod(each)["volumes"] = sorted(volume["name"] for volume in pod(each)["volumes"])
     assert objects == expected

@@ -70,6 +70,16 @@ def test_the_daemon_accepts_the_table_and_checks_it(tmp_path: Path) -> None:
         load({}, environ, file, host_name="a")
 
 
+def test_more_ports_to_close(tmp_path: Path) -> None:
+    """The file lists ports as numbers, and anything that is not a port is rejected."""
+    file = tmp_path / "config.toml"
+    file.write_text('[routes]\npools = ["pods"]\nclose_tcp_ports = [22623, 22624]\n')
+
+    assert load_routes({}, {}, file).close_tcp_ports == (22623, 22624)
+    with pytest.raises(ConfigError, match="from 1 to 65535, not 'ssh'"):
+        load_routes({"close_tcp_ports": ("ssh",)}, {}, file)
+
+
 def test_networks_without_masquerading() -> None:
     """The variable for masquerade exceptions lists CIDRs or single addresses, with commas or spaces."""
     environ = {"WEAVEIPAM_ROUTES_MASQUERADE_EXCEPT": "10.0.0.0/8, FD00::/8 192.0.2.1"}

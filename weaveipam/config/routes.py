@@ -34,6 +34,12 @@ def _parse_names(value: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(normalize("texts", value)))
 
 
+def _parse_ports(value: object) -> tuple[int, ...]:
+    entries = value if isinstance(value, list | tuple) else [value]
+    texts = (text for entry in entries for text in normalize("texts", str(entry)))
+    return tuple(dict.fromkeys(map(_integer_parser(1, 65535), texts)))
+
+
 def _parse_address(value: object) -> IPv4Address | IPv6Address:
     return ip_address(str(value))
 
@@ -111,6 +117,9 @@ class RoutesConfig(SharedConfig):
     random_fully: bool = switch("Give each masqueraded connection a random source port.", default=True)
     forward_accept: bool = switch("Accept pod traffic in the firewall's FORWARD chain.", default=True)
     close_ports: bool = switch("Block pods from reaching the gossip and tunnel ports.", default=True)
+    close_tcp_ports: tuple[int, ...] = option(
+        (), _parse_ports, "N", "Also block pods from reaching this TCP port on hosts. Can be repeated."
+    )
     monitor_paths: bool = switch("Continuously probe the pods' path to a few other nodes.", default=True)
     protocol: int = option(87, _integer_parser(5, 255), "N", "Protocol number of the routes. Default: {}.")
     metric: int = option(2087, _integer_parser(1, 2**32 - 1), "N", "Metric of the routes. Default: {}.")

@@ -274,11 +274,12 @@ class RoutesLoop:
         return True
 
     def _closed_ports(self) -> frozenset[Port]:
-        """Returns the gossip and tunnel ports to block for pods, or none if `close_ports` is disabled."""
+        """Returns the ports to block for pods: `close_tcp_ports`, and with `close_ports` our own."""
+        configured = frozenset(Port("tcp", port) for port in self._config.close_tcp_ports)
         if not self._config.close_ports:
-            return frozenset()
+            return configured
         gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._owners.gossip_ports)
-        return frozenset({*gossip, Port("udp", self._config.port)})
+        return configured | {*gossip, Port("udp", self._config.port)}
 
     def _publish_state(self, view: View, outcome: ReconcileResult) -> None:
         """Writes the state file, and calls the `ready` callback if pods can start."""

@@ -13,3 +13,4 @@ generatorOptions:
   disableNameSuffixHash: true
 patches:
   - path: directories.yaml
+  - path: ports.yaml

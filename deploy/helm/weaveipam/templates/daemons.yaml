@@ -12,7 +12,10 @@
   {{- with $.Files.Get (print "manifests/presets/" . "/directories.yaml") }}
     {{- $patches = append $patches . }}
   {{- end }}
-  {{- if eq . "openshift" }}{{ $files = append $files "presets/openshift/permission.yaml" }}{{ end }}
+  {{- if eq . "openshift" }}
+    {{- $files = append $files "presets/openshift/permission.yaml" }}
+    {{- $patches = append $patches ($.Files.Get "manifests/presets/openshift/ports.yaml") }}
+  {{- end }}
 {{- end }}
 {{- if $network.ownKeys }}
   {{- $patches = append $patches (.Files.Get "manifests/presets/keys/keys.yaml") }}

@@ -117,9 +117,9 @@ async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> No
         assert error.startswith("7: no pool ")
         assert WAIT in error
         assert "pods" not in error
-    assert host.blame is Blame.CLUSTER, "the controller has not created the pool"
+    without_pool = host.blame
     assert "has no range, so create a WeavePool" in await host.add({}, "192.168.2.11/24")
-    assert host.blame is Blame.MANIFEST
+    assert (Blame.CLUSTER, Blame.MANIFEST) == (without_pool, host.blame), "only the controller creates pools"
     wider = {"range": "192.168.9.1-192.168.9.5/24"}
     assert ["", ""] == [await host.add(SMALL), await host.add(SMALL)]
     assert (await host.add(SMALL)).startswith("100: range 192.168.9.1-192.168.9.2 is full")

@@ -48,7 +48,7 @@ async def test_only_pods_of_the_namespace_may_call() -> None:
             assert await answer() == "UNAUTHENTICATED"
 
 
-NO_SANDBOX = {"conditions": [{"type": "PodReadyToStartContainers", "status": "False"}]}
+NO_SANDBOX = {"type": "PodReadyToStartContainers", "status": "False"}
 CLAIMED = {"k8s.v1.cni.cncf.io/network-status": '[{"ips": ["10.244.0.9"]}]'}
 
 
@@ -86,7 +86,7 @@ async def create_pods(client: Client) -> None:
     await create("tenant", "10.244.0.3")
     await create("nephio", "10.244.0.4", host_network=True)
     await create("nephio", "10.244.0.5", phase="Failed")
-    await create("nephio", "10.244.0.6", **NO_SANDBOX)
+    await create("nephio", "10.244.0.6", conditions=[NO_SANDBOX])
     await create("nephio", "10.244.0.7", "fd00::7")
     await create("tenant", "10.244.0.7", "fd00::7")
     await create("nephio", "10.32.0.10")

@@ -135,7 +135,6 @@ class DaemonAllocations:
         """Networks that the controller no longer needs, but has not been able to delete yet."""
         self._source_pools: set[str] = set()
         """The pools that supplied the controller's addresses at the last `sync_pools`, including its own."""
-        self._sync_lock = asyncio.Lock()
         self._owner_lock = asyncio.Lock()
 
     def first(self, key: str) -> KeyAllocation | None:
@@ -349,7 +348,7 @@ class DaemonAllocations:
         Raises:
             RefusedError: the daemon is not ready, or a pool could not be created or extended.
         """
-        async with self._sync_lock:
+        async with self._pools.range_lock:
             await self.refresh_pools()
             wanted = self._needed_addresses()
             self._source_pools.clear()

@@ -26,6 +26,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.events import EventRecorder
 from weaveipam.controller.log import Log
 from weaveipam.controller.pool_cache import PoolCache
@@ -208,6 +209,8 @@ class Controller:
         self.queues: list[WorkQueue[Any]] = []
         self.unserved: list[Callable[[], Iterable[Unserved]]] = []
         """Functions that list the objects that this controller cannot serve, for `weaveipam check`."""
+        self.range_sources: list[Callable[[str, AddressSet], Iterable[str]]] = []
+        """Functions that name the objects for which this controller keeps a network's addresses in pools."""
         self.started = asyncio.Event()
         """Set when the queues start processing."""
         self.cleanup = AsyncExitStack()

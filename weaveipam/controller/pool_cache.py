@@ -24,8 +24,9 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.client.responses import PoolChanges
 from weaveipam.client.results import Allocation, Pool, plain
-from weaveipam.config.pool_definition import PoolDefinition
+from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition
 from weaveipam.config.pool_printer import with_real_mode
+from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.log import Log
 from weaveipam.controller.pools.spec import camel, usable_in
@@ -75,6 +76,12 @@ class PoolCache:
         """The number of live members, and the number of known members."""
         self.tables: dict[str, PoolDefinition] = {}
         """The table of each pool, by name. A table remains the same object until its pool changes."""
+        self.range_lock = asyncio.Lock()
+        """
+        The lock to hold from reading the pools until ranges that depend on them have been written.
+
+        It also hides the moment at which addresses have left one pool, and not yet entered another.
+        """
         self._draining: dict[tuple[str, Origin], AddressSet] = {}
         """The addresses that are being removed from each pool, by pool name and origin of the change."""
         self._holds: dict[str, tuple[str, AddressSet]] = {}
@@ -254,6 +261,10 @@ class PoolCache:
         self._cache_write_result(
             name, await self._daemon.update_pool(name, wait=CONSENSUS_TIMEOUT_S, **change)
         )
+
+    async def set_ranges(self, name: str, ranges: list[RangeDefinition]) -> None:
+        """Replaces the ranges of a pool. Each entry must specify all its own settings."""
+        await self.patch(name, {**dict.fromkeys(RANGE_SETTING_KEYS), "ranges": ranges})
 
     async def delete(self, name: str) -> None:
         """Deletes a pool. The daemon rejects this while any of its addresses are in use."""

@@ -130,7 +130,7 @@ async def test_a_corrected_range_gives_way_to_a_service_pool(
         await site.rest()
         assert {LAN: ["192.168.2.30-192.168.2.70", "192.168.2.205"]} == site.ranges()
         refusal = condition_of(await site.admin.get(POOLS, "lb"), "Ready")["message"]
-        assert f"Pool {LAN} follows NetworkAttachmentDefinitions" in refusal
+        assert "some are in use: 192.168.2.205 by pod default/web" in refusal
 
         await site.call("DEL", "lan", "web")
         await site.rest()
@@ -144,6 +144,46 @@ async def test_a_corrected_range_gives_way_to_a_service_pool(
         await site.rest()
         assert ["lb"] == [*site.ranges()]
         assert {"lb", "pods"} == {it["metadata"]["name"] for it in (await site.admin.listing(POOLS)).items}
+
+
+async def test_an_administrators_pool_takes_unused_addresses(
+    any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A NAD's wide range gives way to a later pool, unless that pool is invalid or would free an address."""
+    async with running(any_kubeconfig, [daemon], tmp_path) as site:
+
+        async def outcome_of(*ranges: str, **settings: Any) -> str:
+            await site.apply(POOLS, "lb", {"ranges": ranges, "services": "remote", "exclude": [], **settings})
+            await site.run.advance(1)
+            return str(condition_of(await site.admin.get(POOLS, "lb"), "Ready")["message"])
+
+        await site.put("lan", "10.0.0.0/8")
+        await site.event("lan", "PoolCreated")
+        assert await site.add("lan", "web", ip="10.200.1.5")
+        daemon.ask("PATCH", f"/v1/pools/{LAN}", {"add_exclude": ["10.200.2.5"]})
+        before = site.ranges()
+
+        assert (await outcome_of("10.200.0.0/23")).startswith(
+            f"pool {LAN} has the addresses 10.200.0.0/23 for NetworkAttachmentDefinition default/lan, and "
+            "some are in use: 10.200.1.5 by pod default/web on n1. "
+        )
+        assert "keeps 10.200.2.5 out of allocation" in await outcome_of("10.200.2.0/24")
+        assert "not in a range" in await outcome_of("10.200.0.0/24", exclude=["10.9.9.9"])
+        assert "pods (10.32.0.0/24)" in await outcome_of("10.32.0.0/23")
+        assert before == site.ranges()
+        assert not [report for report in site.run.reports if "takes over" in str(report)]
+
+        assert "the cluster has these settings" == await outcome_of("10.200.0.0/24")
+        await site.admin.patch(POOLS, "pods", {"spec": {"ranges": ["10.32.0.0/24", "10.33.0.0/24"]}})
+        await site.rest()
+        assert ["10.32.0.0/24", "10.33.0.0/24"] == site.pools()["pods"]["ranges"]
+        assert "10.200.0.0/24, which pool lb" in await site.event("lan", "PoolConflict")
+        assert not [report for report in site.run.reports if "PoolRejected" in str(report)]
+        assert "10.200.1.5/8" == await site.add("lan", "web", ip="10.200.1.5")
+
+        await site.admin.patch(POOLS, LAN, {"spec": {"labels": {KEEP_LABEL: "true"}}})
+        await site.run.advance(1)
+        assert "does not shrink" in await outcome_of("10.200.0.0/24", "10.201.0.0/24")
 
 
 async def test_a_recreated_nad_costs_no_address_and_no_exclusion(

@@ -97,6 +97,7 @@ class MachineClaims:
             )
             for name, addresses in self._addresses.items()
         }
+        controller.range_sources.append(pools.names_with)
         controller.watch(self._namespaces, self._namespace_changed)
         if clusters:
             controller.watch(clusters, lambda key: self._wake(cluster_topic(*key)))

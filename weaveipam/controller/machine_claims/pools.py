@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple, TypeAlias
 
 from ring.address import Family, Range
@@ -273,6 +273,13 @@ class ClaimPools:
             for family, addresses in ranges:
                 by_network.setdefault(pool.network, {}).setdefault(family, []).append(addresses)
         return {network: union_of(families) for network, families in by_network.items()}
+
+    def names_with(self, network: str, addresses: AddressSet) -> Iterator[str]:
+        """Yields the kind and name of each pool object whose ranges have any of these addresses."""
+        ranges = [(family, part) for family, parts in addresses.items() for part in parts]
+        for key, pool in self.all.items():
+            if pool.network == network and any(pool.free_list.meets(*part) for part in ranges):
+                yield f"{key.kind} {'/'.join(filter(None, (key.namespace, key.name)))}"
 
     def use(self, pool: ClaimPool, holder: Holder, use: UsedAddress) -> None:
         """Records that an address object has an address from a pool."""

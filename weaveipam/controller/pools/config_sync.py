@@ -21,6 +21,7 @@ from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
 from weaveipam.controller.pools.config_state import ConfigState
+from weaveipam.controller.pools.precedence import Precedence, is_generated
 from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import addresses_in, is_same
@@ -67,6 +68,7 @@ class ConfigSync:
         self._is_edited = is_edited
         self._changed = changed
         self._pod_network = pod_network
+        self._precedence = Precedence(controller)
         self._reserved = ReservedAddresses(controller)
         source = Source(CONFIG_MAPS, namespace=manager.namespace, fields=f"metadata.name={NAME}")
         self._objects = controller.informer(source, optional=True)
@@ -193,7 +195,7 @@ class ConfigSync:
             # halfway.
             state.drains[name] = earlier.plus(pool_plan.drain).plus(Drain(pool_plan.added))
             await state.write()
-            await self._pools.put(name, pool_plan.now)
+            await self._precedence.put(name, pool_plan.now)
             version = item["metadata"]["resourceVersion"]  # gives each change a distinct event
             message = f"pool {name} has the changes of version {version}"
             await self._record(item, Event("Applied", message, is_warning=False))
@@ -231,7 +233,10 @@ class ConfigSync:
 
 def _check_plans(tables: Mapping[str, PoolDefinition], plans: Mapping[str, Plan]) -> None:
     """Raises ConfigError if a plan is invalid, clashes with another pool, or reverts to the default range."""
-    pools = {name: parse_pool(table) for name, table in tables.items()}
+    # Generated pools give way, or `Precedence` explains why they cannot.
+    pools = {
+        name: parse_pool(table) for name, table in tables.items() if name in plans or not is_generated(table)
+    }
     for name, pool_plan in plans.items():
         try:
             if pool_plan.now:

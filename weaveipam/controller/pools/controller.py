@@ -104,7 +104,7 @@ class PoolController:
         self._counts = PoolCounts(manager.daemon, self._enqueue)
         self._reservations = Reservations(controller, self._enqueue)
         self._deletions = PoolDeletions(manager, self._counts)
-        self._sync = PoolSync(manager, self._objects, self._counts, self._reservations)
+        self._sync = PoolSync(controller, self._objects, self._counts, self._reservations)
         self._index = PoolIndex()
         self._config = ConfigSync(controller, self._is_edited, self._enqueue, pod_network=pod_network)
         self._cluster = ""

@@ -32,12 +32,13 @@ from weaveipam.config.pool_definition import PoolDefinition, RangeDefinition
 from weaveipam.config.pool_warnings import ignored_settings, node_in_pool, why_no_service_is_served
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
-from weaveipam.controller.manager import Manager
+from weaveipam.controller.manager import Controller
 from weaveipam.controller.pool_cache import NOT_READY_REASON, pending_change_condition, refusal_of
 from weaveipam.controller.pools.config_plan import Plan
 from weaveipam.controller.pools.deletion import POOLS, pending_deletion_message
 from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived, may_shrink, restrict_ranges
 from weaveipam.controller.pools.edit_plan import after_drain, plan_edit
+from weaveipam.controller.pools.precedence import Precedence
 from weaveipam.controller.pools.reservations import NetworkRanges, Reservations
 from weaveipam.controller.pools.reserved_removal import vacate
 from weaveipam.controller.pools.spec import (
@@ -51,7 +52,7 @@ from weaveipam.controller.pools.spec import (
 )
 from weaveipam.controller.pools.status import counts_of, short_ranges, status_of
 from weaveipam.controller.pools.usage import PoolCounts, users_of
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, DIGEST_LABEL
+from weaveipam.core.protocol.values import DIGEST_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import Object
 from weaveipam.kube.events import Event
@@ -91,8 +92,10 @@ class PoolSync:
     """Compares each WeavePool with its pool, and updates whichever is out of date."""
 
     def __init__(
-        self, manager: Manager, objects: Informer, counts: PoolCounts, reservations: Reservations
+        self, controller: Controller, objects: Informer, counts: PoolCounts, reservations: Reservations
     ) -> None:
+        manager = controller.manager
+        self._precedence = Precedence(controller)
         self._daemon = manager.daemon
         self._pools = manager.pools
         self._recorder = manager.recorder
@@ -241,7 +244,7 @@ class PoolSync:
         is_edit = self.is_edited(item) or not was_applied(item)
         try:
             if is_edit or pool not in self._pools.tables:
-                await self._pools.put(pool, wanted)
+                await self._precedence.put(pool, wanted)
             elif self.table(pool) != table:
                 raise RetryError  # the pool may have gained ranges whose reservations `wanted` lacks
             else:
@@ -273,13 +276,6 @@ class PoolSync:
 
     async def _explain_rejection(self, pool: str, wanted: PoolDefinition, refusal: Event) -> Event:
         """Adds details to a rejection, such as the pods that still use the removed addresses."""
-        if refusal.reason == "Conflict" and (derived := self._overlapping_derived_pools(wanted)):
-            advice = (
-                f"Pool {listed(derived)} follows NetworkAttachmentDefinitions, and drops an address once it "
-                "is outside all their ranges and no pod or sticky name uses it. This change is pending "
-                "until then"
-            )
-            return refusal._replace(message=f"{refusal.message}. {advice}")
         table = self._pools.tables.get(pool)
         if refusal.reason != "InUse" or table is None:
             return refusal
@@ -292,21 +288,6 @@ class PoolSync:
             "add them to reserve, and restart these pods. Then remove them"
         )
         return refusal._replace(message=message)
-
-    def _overlapping_derived_pools(self, wanted: PoolDefinition) -> list[str]:
-        """
-        Returns the names of other derived pools that overlap `wanted` and may shrink.
-
-        `wanted` must be valid.
-        """
-        addresses = addresses_in([wanted])
-        return [
-            name
-            for name, table in self._pools.tables.items()
-            if name != wanted["name"] and may_shrink(table)
-            if table.get("network", DEFAULT_NETWORK) == wanted["network"]
-            if addresses_in([table]) & addresses
-        ]
 
     async def note_reserved(self, item: Object, reserved: Collection[str]) -> Object:
         """

@@ -8,7 +8,7 @@ that are no longer needed.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 
 from weaveipam.client.errors import RefusedError
@@ -72,6 +72,7 @@ async def _setup(controller: Controller, kinds: tuple[Kind, ...]) -> None:
     every = partial(controller.every, REPEAT_S / 2, at_start=True, pause_factor=PAUSE_FACTOR)
     reconciler = NadReconciler(cluster)
     controller.unserved.append(lambda: reconciler.unserved)
+    controller.range_sources.append(reconciler.nads_with)
     reconcile_soon = every(reconciler.run, pause_s=PAUSE_S)
     collect_soon = every(
         SurplusCollector(cluster, has_whereabouts=WHEREABOUTS_POOLS in kinds).run, pause_s=GRACE_S
@@ -94,11 +95,19 @@ class NadReconciler:
         self._manager = cluster.manager
         self.unserved: list[Unserved] = []
         """The problems of the last pass for `weaveipam check`, without those that may affect no pod."""
+        self._layout = Layout((), {}, ())
+        """The NADs and pools of the last pass."""
+
+    def nads_with(self, network: str, addresses: AddressSet) -> Iterator[str]:
+        """Yields the kind and name of each NAD whose ranges have any of these addresses."""
+        for nad in self._layout.nads:
+            if self._layout.network_of(nad) == network and nad.addresses & addresses:
+                yield f"{NADS.name} {nad}"
 
     async def run(self) -> Result | None:
         """Makes one pass over all NADs. Requests another pass if the result depends on unwatched state."""
         items = nads_in(self._cluster.nads.objects.values())
-        layout = await self._cluster.read_layout(items)
+        self._layout = layout = await self._cluster.read_layout(items)
         # Check the CRDs again, because whereabouts may have been installed just before its first NAD.
         planner = Planner(
             layout, has_whereabouts=WHEREABOUTS_POOLS in await _find_kinds(self._manager.client)
@@ -174,9 +183,10 @@ class NadReconciler:
         return Event("PoolCreated" if is_new else "PoolWidened", message, is_warning=False)
 
     async def _widen(self, name: str, added: AddressSet, reserved: AddressSet) -> None:
-        async with self._cluster.writing:
-            await self._manager.pools.refresh()  # the ranges include exclusions, which may have changed
-            pool = self._manager.pools.tables.get(name)
+        pools = self._manager.pools
+        async with pools.range_lock:
+            await pools.refresh()  # the ranges include exclusions, which may have changed
+            pool = pools.tables.get(name)
             if pool is None or not is_derived(pool):
                 raise RetryError
-            await self._cluster.set_ranges(name, extend_ranges(pool, added - addresses_in([pool]), reserved))
+            await pools.set_ranges(name, extend_ranges(pool, added - addresses_in([pool]), reserved))

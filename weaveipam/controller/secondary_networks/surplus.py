@@ -178,7 +178,7 @@ class SurplusCollector:
     async def _remove(self, name: str, addresses: AddressSet) -> None:
         """Removes addresses from a pool. The members reject this if one of them has just been allocated."""
         pools = self._manager.pools
-        async with self._cluster.writing:
+        async with pools.range_lock:
             await pools.refresh()
             pool = pools.tables.get(name)
             if (
@@ -193,7 +193,7 @@ class SurplusCollector:
                     if _addresses_of(gateway) & addresses:
                         await self._manager.daemon.release(gateway)
                 if remaining:
-                    await self._cluster.set_ranges(name, restrict_ranges(pool, remaining))
+                    await pools.set_ranges(name, restrict_ranges(pool, remaining))
                 else:
                     await pools.delete(name)
             except (RefusedError, IncompleteError) as error:

@@ -8,6 +8,7 @@ request.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, TypedDict, Unpack, cast
 
 from weaveipam.client import api, operations, responses, watch
@@ -15,6 +16,7 @@ from weaveipam.client.api import Call
 from weaveipam.client.async_client import AsyncClient, method_of
 from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.endpoint import Endpoint
+from weaveipam.client.errors import InvalidRequestError
 from weaveipam.client.results import (
     AddressRange,
     Allocation,
@@ -181,15 +183,25 @@ class InternalClient(AsyncClient):
         await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
     async def report_unserved(
-        self, details: Sequence[str], objects: int, subjects: Sequence[str] = ()
+        self,
+        details: Sequence[str],
+        objects: int,
+        subjects: Sequence[str] = (),
+        reservations: Mapping[str, str] | None = None,
     ) -> None:
         """
-        Replaces the `object-unserved` findings in `weaveipam check`.
+        Replaces the controller's findings in `weaveipam check`.
 
-        They describe the Kubernetes objects that the controller cannot serve. `objects` is the number of
-        those objects, and `subjects` has the subjects of the first findings.
+        `details` describes the Kubernetes objects that the controller cannot serve. `objects` is the number
+        of those objects, and `subjects` has the subjects of the first findings. `reservations` has the text
+        of each finding `reserved-address-in-use`, by WeaveReservation.
         """
         body = {"problems": [*details], "objects": objects, "subjects": [*subjects]}
+        if reservations:
+            more = {"reservations": [*reservations], "reservation_problems": [*reservations.values()]}
+            with suppress(InvalidRequestError):  # COMPAT(0.10.0, running): its daemon rejects these fields
+                await self._call("PUT", "controller", "problems", body=body | more)
+                return
         await self._call("PUT", "controller", "problems", body=body)
 
     # Any request

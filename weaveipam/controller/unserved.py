@@ -3,7 +3,7 @@ Reports the objects that the controllers cannot serve, as the finding `object-un
 
 The leader sends them to the daemon on its host, where `weaveipam check --all` and Prometheus find them. The
 daemons therefore need no permission to read these objects. With `--only-claims`, that daemon has no peers,
-so only the leader's pod shows the report.
+so only the leader's pod shows the report. The report also carries the findings about WeaveReservations.
 """
 
 from __future__ import annotations
@@ -51,13 +51,14 @@ class UnservedReporter:
             (item.kind, item.name): self._since.get((item.kind, item.name), now) for item in unserved
         }
         lasting = [item for item in unserved if now - self._since[item.kind, item.name] >= UNSERVED_S]
-        if not (lasting or self._has_reported or (self._may_be_stale and not unserved)):
+        reservations = dict(sorted(self._manager.reservation_problems.items())[:FINDINGS_MAX])
+        if not (lasting or reservations or self._has_reported or (self._may_be_stale and not unserved)):
             return
         count = len({(item.kind, item.name) for item in lasting})
         problems = describe(lasting)
         details, subjects = [it.detail for it in problems], [it.subject for it in problems if it.subject]
-        await self._manager.daemon.report_unserved(details, count, subjects)
-        self._has_reported, self._may_be_stale = bool(lasting), False
+        await self._manager.daemon.report_unserved(details, count, subjects, reservations)
+        self._has_reported, self._may_be_stale = bool(lasting or reservations), False
 
     def _collect(self) -> Iterator[Unserved]:
         now = self._manager.clock.now()

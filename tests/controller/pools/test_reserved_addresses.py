@@ -15,10 +15,12 @@ from support.manager import NAMESPACE
 from weaveipam.controller.address_set import address_set, texts_of
 from weaveipam.controller.pools.config_sync import FILE, NAME
 from weaveipam.controller.pools.deletion import POOLS
-from weaveipam.controller.pools.reservations import RESERVATIONS
+from weaveipam.controller.pools.reservations import IN_USE_RETRY_S, RESERVATIONS
 from weaveipam.controller.pools.spec import addresses_in, reserved_in
 from weaveipam.controller.services.settings import GROUPS
-from weaveipam.kube.client import CONFIG_MAPS
+from weaveipam.controller.unserved import UnservedReporter
+from weaveipam.kube.client import CONFIG_MAPS, PODS
+from weaveipam.kube.service_status import SERVICES
 
 pytestmark = pytest.mark.slow
 
@@ -91,3 +93,42 @@ async def create_and_widen_a_configured_pool(cluster: SharedCluster) -> None:
         await cluster.client.patch(CONFIG_MAPS, NAME, {"data": {FILE: pods + text}}, NAMESPACE)
         await cluster.advance(2)
     await cluster.eventually(lambda: cluster.ranges().get("hosts") == ["192.0.2.20/30"])
+
+
+async def test_check_warns_of_users_that_did_not_ask_for_a_reserved_address(
+    own_api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """A late reservation causes a finding about all but static IPs, and following its advice ends it."""
+    async with serving_all(own_api_server.kubeconfig, daemon, tmp_path) as cluster:
+        assert cluster.leader
+        reporter = UnservedReporter(cluster.leader.manager)
+
+        async def findings_after(seconds: float) -> list[dict[str, str]]:
+            await cluster.advance(seconds)
+            await reporter.run()
+            return list(daemon.ask("GET", "/v1/check"))
+
+        await cluster.make(POOLS, "lb", {"ranges": ["192.0.2.10-192.0.2.19"], "services": "remote"})
+        await cluster.service("any")
+        await cluster.served("any", "192.0.2.10")
+        await cluster.service("fixed", loadBalancerIP="192.0.2.11")
+        await cluster.served("fixed", "192.0.2.11")
+        containers = {"containers": [{"name": "web", "image": "web"}]}
+        await cluster.make(PODS, "any", containers)
+        await cluster.make(PODS, "fixed", containers, annotations={"weaveipam.io/addresses": "10.32.0.9"})
+        for name, address in (("any", "10.32.0.8"), ("fixed", "10.32.0.9")):
+            labels = {"namespace": cluster.namespace, "pod": name}
+            daemon.ask("POST", "/v1/allocations", {"key": name, "address": address, "labels": labels})
+        daemon.ask("POST", "/v1/allocations", {"key": "printer", "address": "10.32.0.10"})
+
+        addresses = ["192.0.2.10/31", "10.32.0.8/30", "198.51.100.1"]  # the last one is in no pool
+        await cluster.make(RESERVATIONS, "printers", {"addresses": addresses})
+        (finding,) = await findings_after(1)
+        assert "reserved-address-in-use" == finding["kind"]
+        users = "10.32.0.8 by pod team/any on n1, 192.0.2.10 by service/team/any/192.0.2.10 on n1"
+        assert f"printers were assigned before they were reserved: {users}. " in finding["detail"]
+
+        daemon.ask("DELETE", "/v1/allocations/any")
+        await cluster.change(SERVICES, "any", metadata={"annotations": {"weaveipam.io/re-evaluate": "true"}})
+        await cluster.served("any", "192.0.2.12")
+        assert not [it for it in await findings_after(IN_USE_RETRY_S) if it["kind"] == finding["kind"]]

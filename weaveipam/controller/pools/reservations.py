@@ -18,9 +18,11 @@ from typing import NamedTuple
 from ring.address import Family, Range, format_range
 from weaveipam.controller.address_set import AddressSet, address_set, texts_of
 from weaveipam.controller.manager import Controller
+from weaveipam.controller.pool_cache import user_of
+from weaveipam.controller.pools.reserved_users import ReservedUsers
 from weaveipam.controller.pools.spec import ranges_of
 from weaveipam.controller.pools.status import short_ranges
-from weaveipam.controller.pools.usage import users_of
+from weaveipam.controller.pools.usage import allocations_in
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import Kind, Object
@@ -61,6 +63,9 @@ class Reservations:
         """For each reservation, its overlaps with pools, as sorted pairs of pool name and range."""
         self._pools: dict[str, NetworkRanges] = {}
         """The network and addresses of each pool, by pool name."""
+        self._users: dict[Key, ReservedUsers] = {}
+        """The inspector of each reservation whose addresses are in use."""
+        controller.cleanup.callback(self._manager.reservation_problems.clear)
         self._is_outdated = False
         """Whether a reservation has been created, edited or deleted since the shares were computed."""
         self._objects = controller.informer(Source(RESERVATIONS))
@@ -148,9 +153,18 @@ class Reservations:
         self._deleted.pop(key, None)
         self._is_outdated |= self._generations.get(key) != _generation(item)
         self._catch_up()
-        if item is None or not self._manager.pools.cluster:
+        if not self._manager.pools.cluster:
             return DONE
-        condition, result = await self._condition(key, item)
+        # Check this before the users are listed, because a pool that is still waiting can gain users.
+        waiting = [
+            pool
+            for pool, _ in self._overlaps.get(key, ())
+            if self._applied.get(pool) != self._shares.get(pool)
+        ]
+        users = await self._inspect_users(key)
+        if item is None:
+            return DONE
+        condition = self._condition(key, item, waiting, users)
         status = {
             "observedGeneration": item["metadata"]["generation"],
             "conditions": with_conditions(item, condition),
@@ -159,7 +173,26 @@ class Reservations:
         if pools := dict.fromkeys(pool for pool, _ in self._overlaps.get(key, ())):
             status["pools"] = ",".join(pools)  # some API servers reject an empty string
         await self._objects.write_status(item, status)
-        return result
+        return Result(IN_USE_RETRY_S if users else None, [Topic("reserved", pool) for pool in waiting])
+
+    async def _inspect_users(self, key: Key) -> list[str]:
+        """Describes all users of a reservation's addresses, and updates the finding about them."""
+        manager, name, reservation = self._manager, key[1], self._wanted.get(key)
+        allocations = (
+            await allocations_in(manager.daemon, *reservation)
+            if reservation and key in self._overlaps
+            else []
+        )
+        problem = ""
+        if reservation and allocations:
+            inspector = self._users.setdefault(key, ReservedUsers(manager.client, name))
+            problem = await inspector.inspect(allocations, reservation.addresses)
+        else:
+            self._users.pop(key, None)
+        manager.reservation_problems.pop(name, None)
+        if problem:
+            manager.reservation_problems[name] = problem
+        return [*map(user_of, allocations)]
 
     def _parse_changed(self) -> None:
         """Parses all reservations that have changed, because many of them often change together."""
@@ -177,25 +210,23 @@ class Reservations:
                 continue  # the reservation's condition reports the error
             self._wanted[key] = NetworkRanges(spec.get("network") or DEFAULT_NETWORK, addresses)
 
-    async def _condition(self, key: Key, item: Object) -> tuple[Condition, Result]:
-        """Returns a reservation's Ready condition, and when to check it again."""
+    def _condition(self, key: Key, item: Object, waiting: list[str], users: list[str]) -> Condition:
+        """Returns a reservation's Ready condition. `waiting` lists the pools that lack their share."""
         reservation = self._wanted.get(key)
         if reservation is None:
-            return _invalid_condition(item["spec"]["addresses"]), DONE
+            return _invalid_condition(item["spec"]["addresses"])
         parts = self._overlaps.get(key, ())
         if unpooled := reservation.addresses - address_set(text for _, text in parts):
             message = f"{listed(texts_of(unpooled))} is in no pool of network {reservation.network}"
-            return Condition("Ready", is_true=False, reason="NoPool", message=message), DONE
-        for pool, _ in parts:
-            if self._applied.get(pool) != self._shares.get(pool):
-                message = f"pool {pool} does not reserve them yet. See kubectl describe weavepools"
-                waiting = Condition("Ready", is_true=False, reason="Waiting", message=message)
-                return waiting, Result(wait_for=[Topic("reserved", pool)])
-        if users := await users_of(self._manager.daemon, reservation.network, reservation.addresses):
+            return Condition("Ready", is_true=False, reason="NoPool", message=message)
+        if waiting:
+            message = f"pool {waiting[0]} does not reserve them yet. See kubectl describe weavepools"
+            return Condition("Ready", is_true=False, reason="Waiting", message=message)
+        if users:
             message = f"no other pod gets these addresses, but some are in use: {listed(users)}"
-            return Condition("Ready", is_true=True, reason="InUse", message=message), Result(IN_USE_RETRY_S)
+            return Condition("Ready", is_true=True, reason="InUse", message=message)
         message = "only a pod that asks for exactly one of these addresses gets it"
-        return Condition("Ready", is_true=True, reason="Reserved", message=message), DONE
+        return Condition("Ready", is_true=True, reason="Reserved", message=message)
 
 
 def _generation(item: Object | None) -> tuple[str, int] | None:

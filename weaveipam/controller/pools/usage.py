@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from weaveipam.client.internal_client import InternalClient
+from weaveipam.client.results import Allocation
 from weaveipam.controller.address_set import AddressSet, texts_of
 from weaveipam.controller.pool_cache import user_of
 from weaveipam.controller.pools.status import UsageRow
@@ -43,7 +44,12 @@ class PoolCounts:
 
 async def users_of(daemon: InternalClient, network: str, addresses: AddressSet) -> list[str]:
     """Describes each allocation within the given addresses, including what uses it and on which node."""
-    users: list[str] = []
+    return [*map(user_of, await allocations_in(daemon, network, addresses))]
+
+
+async def allocations_in(daemon: InternalClient, network: str, addresses: AddressSet) -> list[Allocation]:
+    """Returns the allocations of all reachable members within the given addresses."""
+    allocations: list[Allocation] = []
     for text in texts_of(addresses):
-        users += map(user_of, (await daemon.listing(network=network, within=text)).allocations)
-    return users
+        allocations += (await daemon.listing(network=network, within=text)).allocations
+    return allocations

@@ -32,6 +32,7 @@ The start of a CNI error that a pod's own manifest has caused.
 The cluster scan sees only the text of the kubelet's events, and reports such a pod as `pod-rejected`.
 """
 OBJECT_UNSERVED = "object-unserved"
+RESERVED_ADDRESS_IN_USE = "reserved-address-in-use"
 SERVICE_UNANNOUNCED = "service-unannounced"
 SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
 DETAIL_CHARACTERS_MAX = 1000

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from weaveipam.client.cluster_problems import problem_document
 from weaveipam.config.file_formats import parse_body
-from weaveipam.core.protocol.findings import OBJECT_UNSERVED, Problem
+from weaveipam.core.protocol.findings import OBJECT_UNSERVED, RESERVED_ADDRESS_IN_USE, Problem
 from weaveipam.core.protocol.requests import Ask
 from weaveipam.daemon.check.findings import Findings
 from weaveipam.daemon.http import schema
@@ -46,5 +46,7 @@ async def _report_unserved(request: web.Request, _query: Fields) -> web.Response
     fields = schema.CONTROLLER_REPORT.fields(parse_body(await request.read()))
     subjects = chain(fields["subjects"], repeat(""))
     problems = [Problem(OBJECT_UNSERVED, detail, next(subjects), advice="") for detail in fields["problems"]]
+    reservations = zip(fields["reservations"], fields["reservation_problems"], strict=False)
+    problems += [Problem(RESERVED_ADDRESS_IN_USE, detail, name) for name, detail in reservations]
     request.app[FINDINGS].controller.replace(problems, CONTROLLER_TTL_S, fields["objects"])
     return as_json([*map(problem_document, problems)])

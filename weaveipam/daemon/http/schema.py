@@ -266,6 +266,12 @@ CONTROLLER_REPORT = Body(
         "problems": names("The text of each finding.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX + 1).required(),
         "subjects": names("The object that each finding is about.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX),
         "objects": number("The number of objects that the controller cannot serve.", 0, 2**31 - 1).required(),
+        "reservations": names(
+            "WeaveReservations with addresses in use.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX
+        ),
+        "reservation_problems": names(
+            "The finding about each of those.", DETAIL_CHARACTERS_MAX, FINDINGS_MAX
+        ),
     },
 )
 NEW_KEY = Body(

@@ -62,6 +62,7 @@ from cni.resolvconf import read_resolv_conf
 from cni.routed import (
     await_routes,
     last_known_routes,
+    needs_routes,
     read_routes,
     reject_unrouted,
     routable_pools,
@@ -303,6 +304,7 @@ class Plugin:
             other_pools=add_request.other_pools,
             routed=routed_ranges(known_routes),
             routable=routable_pools(known_routes),
+            packed=needs_routes(add_request.network),
         )
         is_static = any(want.within for want in add_request.wants)
         try:

@@ -31,7 +31,7 @@ def read_routes(network: Network) -> State | None:
     The result is also None if that process is not running or has not judged the pools yet. Other software may
     then be maintaining the routes.
     """
-    if not _needs_routes(network):
+    if not needs_routes(network):
         return None
     # The state file is in the same directory as the daemon's two sockets.
     state = read_state(network.document.table("ipam").text("socket") or DEFAULT_SOCKET)
@@ -40,7 +40,7 @@ def read_routes(network: Network) -> State | None:
 
 def last_known_routes(network: Network, state: State | None, last: LastRoutes | None) -> State | None:
     """Returns the current `state` of `weaveipam routes` or, if that is None, the last stored state."""
-    if last is None or not _needs_routes(network):
+    if last is None or not needs_routes(network):
         return state
     last.refresh()
     return state or last.state
@@ -111,7 +111,7 @@ def _unrouted(state: State, allocation: Allocation) -> list[Assigned]:
     ]
 
 
-def _needs_routes(network: Network) -> bool:
+def needs_routes(network: Network) -> bool:
     """
     Returns whether a network's pods depend on routes between nodes, which is the case for the type `ptp`.
 

@@ -293,6 +293,7 @@ class Clients:
             sticky=options.sticky,
             subject=options.subject,
             routed=options.routed,
+            packed=not (client.durable or client.ttl_s),  # such clients use HTTP, so pools mix both orders
             at=1 + int(self.world.timeline.now),
         )
         self._request(client, request, behaviour)

@@ -229,8 +229,8 @@ DEFECTS = (
         "A daemon with exactly as many free addresses as are requested asks others first.",
         Mutation(
             AllocationManager.take,
-            "pool_space.space.allocate_block(..., ...)",
-            "pool_space.space.allocate_block(..., ...)"
+            "pool_space.space.allocate_block(..., ..., packed=packed)",
+            "pool_space.space.allocate_block(..., ..., packed=packed)"
             " if cooling or pool_space.space.free_count > size else None",
         ),
         caught_by="local",

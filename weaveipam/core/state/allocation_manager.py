@@ -46,16 +46,22 @@ class AllocationManager:
         self._local = local
 
     def take(
-        self, pool_slice: PoolSlice, size: int, within: Sequence[Range], *, cooling: bool
+        self,
+        pool_slice: PoolSlice,
+        size: int,
+        within: Sequence[Range],
+        *,
+        cooling: bool,
+        packed: bool = False,
     ) -> Taken | None:
         """
         Removes an aligned block of `size` addresses from the free space, or returns None if there is none.
 
         If `within` is not empty, the block must lie in those ranges. With `cooling`, a block in cooldown is
-        used if no block is free.
+        used if no block is free. For `packed`, see `Allocate.packed`.
         """
         pool_space = self._local.pools.spaces[pool_slice]
-        addresses, until = pool_space.space.allocate_block(size, within), -math.inf
+        addresses, until = pool_space.space.allocate_block(size, within, packed=packed), -math.inf
         if addresses is None and cooling:
             from_cooldown = pool_space.space.allocate_cooling(size, within)
             if from_cooldown is not None:

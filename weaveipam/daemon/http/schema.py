@@ -307,6 +307,7 @@ def allocate_request(document: Mapping[str, Any]) -> Allocate:
         cluster_wide=fields["cluster_key"],
         subject=_parse_subject(fields["subject"]),
         ttl_s=fields["ttl"],
+        packed=False,
     )
 
 

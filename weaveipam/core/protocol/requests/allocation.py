@@ -219,6 +219,13 @@ class Allocate:
 
     The caller then waits until their routes exist.
     """
+    packed: bool = True
+    """
+    Whether a pod pool keeps this address close to the node's others, so that the node needs few routes.
+
+    Packing reuses released addresses sooner. Clients that need no routes between nodes therefore disable it,
+    and get the address that has been idle longest, because their neighbours may remember its MAC address.
+    """
     restoring: bool = False
     """Whether this restores a backup. If so, holds (see `holds`), `disabled` and `node_limit` are ignored."""
 

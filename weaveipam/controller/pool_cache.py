@@ -29,6 +29,7 @@ from weaveipam.config.pool_printer import with_real_mode
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.address_set import AddressSet, address_set, union_of
 from weaveipam.controller.log import Log
+from weaveipam.controller.pools.kept_addresses import KeptAddresses
 from weaveipam.controller.pools.spec import camel, usable_in
 from weaveipam.core.protocol.keys import IDLE_NAME_PREFIX
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -76,6 +77,7 @@ class PoolCache:
         """The number of live members, and the number of known members."""
         self.tables: dict[str, PoolDefinition] = {}
         """The table of each pool, by name. A table remains the same object until its pool changes."""
+        self.kept = KeptAddresses(self.tables)
         self.range_lock = asyncio.Lock()
         """
         The lock to hold from reading the pools until ranges that depend on them have been written.
@@ -288,6 +290,7 @@ class PoolCache:
         table = table and with_real_mode(table)
         if table == self.tables.get(name):
             return False
+        self.kept.forget(name)
         if table is None:
             del self.tables[name]
         else:

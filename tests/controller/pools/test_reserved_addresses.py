@@ -67,6 +67,34 @@ async def test_new_ranges_arrive_with_their_reservations(
         await cluster.served("grouped-too", "192.0.2.30")
 
 
+async def test_groups_and_machines_skip_what_an_overlapped_pool_keeps(
+    own_api_server: ApiServer, daemon: Daemon, tmp_path: Path
+) -> None:
+    """They skip its gateway, preallocations and `reserve`, unless that covers their whole range."""
+    async with serving_all(own_api_server.kubeconfig, daemon, tmp_path) as cluster:
+        kept = {"reserve": ["192.0.2.2"], "preallocate": {"printer": ["192.0.2.3"]}}
+        await cluster.make(POOLS, "lan", {"ranges": ["192.0.2.0/24"], "manual": True, **kept})
+        await cluster.eventually(lambda: "lan" in cluster.ranges())
+        await cluster.make(MACHINE_POOLS, "machines", {"addresses": ["192.0.2.1-192.0.2.4"], "prefix": 24})
+        assert "192.0.2.4" == await cluster.claim("machine", "machines")
+
+        await cluster.make(GROUPS, "group", {"local": v4("192.0.2.1-192.0.2.5")})
+        await cluster.service("first", {"purelb.io/service-group": "group"})
+        await cluster.served("first", "192.0.2.5")
+        await cluster.service("second", {"purelb.io/service-group": "group"})
+        await cluster.waits("second", "Exhausted")
+        await cluster.change(POOLS, "lan", spec={"reserve": None})
+        await cluster.served("second", "192.0.2.2")
+
+        await cluster.change(POOLS, "lan", spec={"reserve": ["192.0.2.16/28"]})
+        await cluster.settle()
+        await cluster.make(MACHINE_POOLS, "inside", {"addresses": ["192.0.2.20/31"], "prefix": 24})
+        assert "192.0.2.20" == await cluster.claim("inside", "inside")
+        await cluster.make(GROUPS, "inside", {"local": v4("192.0.2.24-192.0.2.25")})
+        await cluster.service("inside", {"purelb.io/service-group": "inside"})
+        await cluster.served("inside", "192.0.2.24")
+
+
 async def create_and_widen_a_weavepool(cluster: SharedCluster) -> None:
     """Waiting Services skip the reserved addresses of a new pool, and of a pool's new range."""
     await cluster.service("first")

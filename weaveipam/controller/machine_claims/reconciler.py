@@ -19,6 +19,7 @@ from contextlib import suppress
 from datetime import datetime
 
 from weaveipam.client.errors import RefusedError
+from weaveipam.controller.address_set import AddressSet, union_of
 from weaveipam.controller.allocations import DaemonAllocations, TakenError, UnavailableError
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.machine_claims import refusals
@@ -73,6 +74,7 @@ _KEEPS_TURN = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
 """The problems with which a claim keeps its position in the pool's queue."""
 _KUBERNETES_FINALIZERS = ("foregroundDeletion", "orphan")
 """Kubernetes' own finalizers. They wait for the address object, so its deletion must not wait for them."""
+_REST_IS_RESERVED = "a WeaveReservation or an overlapping pool reserves the rest. Add addresses to the pool"
 _NEW_KIND_ERROR = "cannot find RESTMapping"
 """
 Part of a transient error message.
@@ -351,10 +353,9 @@ class ClaimReconciler:
         started_at = self._clock.now()
         while self._clock.now() < started_at + ATTEMPTS_TIMEOUT_S:
             unavailable = self._allocations.unavailable(pool.network)
-            avoided = unavailable.ranges | self._allocations.reserved(pool.network)
-            next_ip = required or pools.next(pool, avoided)
+            next_ip = required or pools.next(pool, unavailable.ranges | self._reserved_in(pool))
             if next_ip is None and pool.free_list.free:
-                why = unavailable.why or "WeaveReservations cover the rest. Add addresses to the pool"
+                why = unavailable.why or _REST_IS_RESERVED
                 return ClaimFailure(
                     ClaimProblem.FAILED, f"no free address of {pool.key.name} is available: {why}"
                 )
@@ -372,6 +373,12 @@ class ClaimReconciler:
             ):
                 return address
         raise RetryError
+
+    def _reserved_in(self, pool: ClaimPool) -> AddressSet:
+        """Returns the addresses that WeaveReservations and overlapping pools keep for exact requests."""
+        spans = (AddressSet({span.family: span.ranges}) for span in pool.settings.spans)
+        kept = self._manager.pools.kept.within(pool.network, union_of(*spans))
+        return kept | self._allocations.reserved(pool.network)
 
     async def _try_recorded(
         self, claimant: Claimant, claim: Object, pool: ClaimPool, ip: AddressRange

@@ -16,6 +16,7 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.controller.address_set import AddressSet
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reserved_addresses import ReservedAddresses
+from weaveipam.controller.pools.spec import addresses_in
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import ClusterState
@@ -127,10 +128,15 @@ class Inventory:
 
     def _pools_changed(self, names: Collection[str]) -> None:
         were_used = [self._sources.pop(name, None) is not None for name in names]
-        if any(were_used) or any(_concerns_services(self._pools.tables.get(name, {})) for name in names):
+        tables = [self._pools.tables[name] for name in names if name in self._pools.tables]
+        if any(were_used) or any(map(_concerns_services, tables)) or self._overlaps_group(tables):
             self._rebuild()
         elif names:
             self._queue.wake(topics.CATALOG)
+
+    def _overlaps_group(self, tables: Collection[PoolDefinition]) -> bool:
+        """Returns whether a group has addresses of one of these pools, which may reserve them."""
+        return bool(tables and self.state.catalog.group_ranges() & addresses_in(tables))
 
     async def _follow_reservations(self, _key: None) -> Result:
         """Rebuilds all sources. It runs in a queue, which combines the changes of many reservations."""
@@ -166,9 +172,8 @@ class Inventory:
         names = {*self._sources, *(name for name, it in self._pools.tables.items() if _concerns_services(it))}
         pools = filter(None, map(self._source_of, sorted(names)))
         self.state.catalog = catalog = Catalog(self._group_items(), pools, self._settings.announcers)
-        reserved = self._reserved.in_network(DEFAULT_NETWORK)
         for group in catalog.groups.values():
-            group.subranges = tuple(_with_reserved(subrange, reserved) for subrange in group.subranges)
+            group.subranges = tuple(map(self._with_reserved, group.subranges))
         table.use(catalog.sources())
         ipams = {name: group.external_ipam for name, group in catalog.groups.items() if group.external_ipam}
         for name in ipams.keys() - self.externals.keys():
@@ -180,13 +185,14 @@ class Inventory:
         self._queue.wake(topics.CATALOG)
         self._queue.add_all(table.services)
 
-
-def _with_reserved(part: Subrange, reserved: AddressSet) -> Subrange:
-    """Returns a group's range in which the `reserved` addresses are never chosen automatically."""
-    share = (AddressSet({part.family: part.ranges}) & reserved).get(part.family, ())
-    return Subrange(
-        part.family, part.ranges, text=part.text, subnet=part.subnet, length=part.length, reserved=share
-    )
+    def _with_reserved(self, part: Subrange) -> Subrange:
+        """Returns a group's range that skips the addresses which WeaveReservations and pools keep."""
+        ranges = AddressSet({part.family: part.ranges})
+        kept = self._pools.kept.within(DEFAULT_NETWORK, ranges)
+        share = (kept | (ranges & self._reserved.in_network(DEFAULT_NETWORK))).get(part.family, ())
+        return Subrange(
+            part.family, part.ranges, text=part.text, subnet=part.subnet, length=part.length, reserved=share
+        )
 
 
 def _concerns_services(table: PoolDefinition) -> bool:

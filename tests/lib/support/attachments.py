@@ -114,23 +114,29 @@ class Site:
 
     async def call(self, verb: str, nad: str, pod: str, node: int = 0, ip: str = "") -> Any:
         """Makes the CNI call that Multus would make, and returns its output."""
-        sandbox = f"{split(nad)[0]}.{pod}"
-        environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": sandbox, "CNI_IFNAME": "net1", "CNI_PATH": "/bin"}
-        environ["CNI_NETNS"] = f"/run/netns/{sandbox}"
-        environ["CNI_ARGS"] = f"K8S_POD_NAMESPACE={split(nad)[0]};K8S_POD_NAME={pod}"
         config = json.loads(self.configs[nad]) | ({"runtimeConfig": {"ips": [ip]}} if ip else {})
-        reader, writer = await asyncio.open_unix_connection(self.daemons[node].cni_socket)
-        try:
-            writer.write(encode_request(Call(environ, json.dumps(config).encode())))
-            size = HEAD.unpack(await reader.readexactly(HEAD.size))[2]
-            return json.loads(await reader.readexactly(size) or "{}")
-        finally:
-            writer.close()
+        return await call_cni(self.daemons[node], verb, f"{split(nad)[0]}/{pod}", "net1", config)
 
     async def add(self, nad: str, pod: str, node: int = 0, ip: str = "") -> str:
         """Returns the address that a new pod gets, with its prefix length; empty if it gets none."""
         result = await self.call("ADD", nad, pod, node, ip)
         return str(result["ips"][0]["address"]) if "ips" in result else ""
+
+
+async def call_cni(daemon: Daemon, verb: str, pod: str, interface: str, config: dict[str, Any]) -> Any:
+    """Sends a CNI call for the pod `NAMESPACE/NAME` as the plugin does, and returns its output."""
+    namespace, name = split(pod)
+    sandbox = f"{namespace}.{name}"
+    environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": sandbox, "CNI_IFNAME": interface, "CNI_PATH": "/bin"}
+    environ["CNI_NETNS"] = f"/run/netns/{sandbox}"
+    environ["CNI_ARGS"] = f"K8S_POD_NAMESPACE={namespace};K8S_POD_NAME={name}"
+    reader, writer = await asyncio.open_unix_connection(daemon.cni_socket)
+    try:
+        writer.write(encode_request(Call(environ, json.dumps(config).encode())))
+        size = HEAD.unpack(await reader.readexactly(HEAD.size))[2]
+        return json.loads(await reader.readexactly(size) or "{}")
+    finally:
+        writer.close()
 
 
 def split(name: str) -> tuple[str, str]:

@@ -49,18 +49,25 @@ class ManagerRun:
         self.clock.advance(seconds)
         await self.settle()
 
-    async def hasten(self, probe: Callable[[], Awaitable[T]], most_s: int = 50) -> T:
+    async def hasten(
+        self,
+        probe: Callable[[], Awaitable[T]],
+        most_s: int = 50,
+        *,
+        pause_s: float = 0.03,
+        timeout_s: float = PATIENCE_S,
+    ) -> T:
         """
         Returns the first true result of a function, and advances the clock while the controllers are idle.
 
         The clock is advanced by at most `most_s`, so that a slow resync seldom hides a lost change.
         """
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(timeout_s):
             while not (result := await probe()):
                 if most_s and self.is_idle():
                     self.clock.advance(1)
                     most_s -= 1
-                await asyncio.sleep(0.03)
+                await asyncio.sleep(pause_s)
         return result
 
     def is_idle(self) -> bool:

@@ -1,0 +1,306 @@
+"""
+The page "Share a cluster between teams", against a real daemon, API server and controller.
+
+Each cell of its table becomes several trials. A trial has its own two addresses, and a rule that guards the
+higher one. Its clients try to get that address. The trials of a column run together, step by step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+import pytest
+import yaml
+
+from simulations.testbeds.apiserver import ApiServer
+from simulations.testbeds.hosts.pod_cluster import PodCluster
+from simulations.testbeds.waiting import async_wait_until
+from support import client_kinds
+from support.client_kinds import STATIC, TENANT, ClientKind, Lot, Request, Rig
+from weaveipam.controller.pools.deletion import POOLS
+from weaveipam.controller.pools.reservations import RESERVATIONS
+from weaveipam.controller.services.service import ADDRESSES, FOREIGN_ADDRESSES
+from weaveipam.kube.client import EVENTS, NAMESPACES, InvalidError, Kind, Object
+from weaveipam.kube.objects import condition_of
+from weaveipam.kube.service_status import SERVICES
+
+pytestmark = [pytest.mark.slow, pytest.mark.root]
+
+PAGE = (Path(__file__).parents[2] / "docs" / "shared-cluster.md").read_text()
+_HEADER, _, *_ROWS = (
+    [cell.strip() for cell in line.strip("|").split("|")] for line in PAGE.splitlines() if line[:1] == "|"
+)
+TABLE = {row[0]: dict(zip(_HEADER, row, strict=True)) for row in _ROWS}
+COLUMNS = _HEADER[2:]
+
+CLIENTS: dict[str, type[ClientKind]] = {
+    "Pod": client_kinds.Pods,
+    "NAD": client_kinds.Attachments,
+    "Service": client_kinds.Services,
+    "Service group": client_kinds.GroupServices,
+    "Machine claim": client_kinds.MachineClaims,
+    "Network instance": client_kinds.InstanceClaims,
+    "gRPC": client_kinds.GrpcCalls,
+    "Docker": client_kinds.Containers,
+    "HTTP": client_kinds.HttpCalls,
+}
+NO_RULE, GATEWAY, RESERVATION = "no rule", "`gateway`", "WeaveReservation"
+SELECTORS, RESTRICTED = "selectors", "selectors with `restricted`"
+ONLY_WARNS = "no ²"
+OTHER_TEAM = {"namespaceSelector": "kubernetes.io/metadata.name=shop"}
+RULES: dict[str, Callable[[str], Object]] = {
+    NO_RULE: lambda _: {},
+    "`exclude`": lambda address: {"exclude": [address]},
+    GATEWAY: lambda address: {"gateway": address},
+    "`limit`": lambda _: {"limit": 1},
+    "`disabled`": lambda _: {"disabled": True},
+    "`preallocate`, for other names": lambda address: {"preallocate": {"shop/db": [address]}},
+    "`reserve`": lambda address: {"reserve": [address]},
+    RESERVATION: lambda _: {},
+    "`manual`": lambda _: {"manual": True},
+    SELECTORS: lambda _: OTHER_TEAM,
+    RESTRICTED: lambda _: {**OTHER_TEAM, "restricted": True},
+}
+"""The settings of a WeavePool with which each rule guards an address."""
+
+RULE_FIRST = "the rule is first"
+WIDENED = "the client waits until its full range is widened"
+CREATED = "the client waits until its range is created"
+PAUSE_S, STEP_S = 0.3, 120.0
+"""The pause between two rounds of all clients, and the time limit for one step of all trials."""
+RETRIES_S = 6.0
+"""Seconds within which the controllers retry a client whose address the daemon has rejected."""
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One way to test a cell."""
+
+    rule: str
+    order: str
+    is_served: bool
+    """Whether the table says that a client gets the guarded address."""
+    requests: tuple[Request, ...]
+
+    @property
+    def lot(self) -> Lot:
+        """The trial's addresses."""
+        return self.requests[0].lot
+
+    def __str__(self) -> str:
+        request = self.requests[0]
+        style = f"{request.style} request{' for a pod' if request.is_for_pod else ''}"
+        outcome = "is rejected" if self.is_served else "gets the address"
+        return f"{self.rule}: the {style} {outcome} if {self.order} ({self.lot.name})"
+
+
+def rejected_styles(rule: str, column: str, *, is_for_pod: bool) -> list[str]:
+    """Returns the styles of request that a rule rejects, according to the table."""
+    if rule == NO_RULE:
+        return []
+    verdict = TABLE[rule][column].rstrip(" ¹²³⁴")
+    if {"applies": True, "for pods": is_for_pod, "no": False}[verdict]:
+        styles = TABLE[rule]["Rejects"].split(", ")
+        assert {*styles} & {*CLIENTS[column].styles}, f"{rule} has nothing to reject"
+        return styles
+    return rejected_styles(SELECTORS, column, is_for_pod=is_for_pod) if rule == RESTRICTED else []
+
+
+def plan_trials(column: str) -> list[Trial]:
+    """Returns the trials of a column. Those without a rule show that the clients can be served at all."""
+    kind, trials = CLIENTS[column], list[Trial]()
+    for rule in (NO_RULE, *TABLE):
+        orders = [RULE_FIRST, WIDENED if kind.can_widen else CREATED]
+        if rule == RESERVATION and kind.can_widen:  # the only rule that is not part of the new pool
+            orders.append(CREATED)
+        depends_on_pod = rule in TABLE and TABLE[rule][column].startswith("for pods")
+        for is_for_pod in (False, True) if depends_on_pod else (False,):
+            rejected = rejected_styles(rule, column, is_for_pod=is_for_pod)
+            for order, style in ((order, style) for order in orders for style in kind.styles):
+                lot = Lot(f"lot-{len(trials)}", f"10.100.{len(trials)}")
+                clients = "a" if style == STATIC else "ab"  # one client may take the lower address
+                requests = tuple(Request(f"{lot.name}-{it}", lot, style, is_for_pod) for it in clients)
+                trials.append(Trial(rule, order, style not in rejected, requests))
+    return trials
+
+
+class Column:
+    """The steps of the trials for one kind of client."""
+
+    def __init__(self, clients: ClientKind) -> None:
+        self._rig = clients.rig
+        self._clients = clients
+
+    async def run(self, trials: Sequence[Trial]) -> set[str]:
+        """Returns the addresses that the clients have in the end."""
+        widened = [trial for trial in trials if trial.order == WIDENED]
+        await self._offer_first_address(widened)
+        await self._clients.start([each for it in trials if it.order != RULE_FIRST for each in it.requests])
+        filling = {trial.lot.first for trial in widened if trial.requests[0].style != STATIC}
+        assert await self._settle(filling) == filling, "the ranges are full, and the other clients wait"
+
+        await self._offer_guarded_address(trials)
+        await self._clients.start([each for it in trials if it.order == RULE_FIRST for each in it.requests])
+        return await self._settle({trial.lot.last for trial in trials if trial.is_served})
+
+    async def _offer_first_address(self, trials: Sequence[Trial]) -> None:
+        """Creates pools and ranges that have only the lower address, and no rule."""
+        await self._write_pools({it.lot: {"ranges": [it.lot.first]} for it in trials if self._has_pool(it)})
+        await asyncio.gather(*(self._clients.offer(it.lot, it.lot.first) for it in trials))
+
+    async def _offer_guarded_address(self, trials: Sequence[Trial]) -> None:
+        """Creates the reservations, and adds the higher address and its rule to each pool and range."""
+        reserved = [trial.lot for trial in trials if trial.rule == RESERVATION]
+        for lot in reserved:
+            network = self._clients.pool_settings(lot).get("network", "default")
+            await self._rig.apply(RESERVATIONS, lot.name, {"network": network, "addresses": [lot.last]}, None)
+        await self._wait_observed(RESERVATIONS, reserved)
+        await self._write_pools(
+            {
+                it.lot: {"ranges": [f"{it.lot.first}-{it.lot.last}"], **RULES[it.rule](it.lot.last)}
+                for it in trials
+                if self._has_pool(it)
+            }
+        )
+        await asyncio.gather(
+            *(self._clients.offer(it.lot, it.lot.last) for it in trials if it.rule != GATEWAY),
+            *(self._clients.offer_with_gateway(it.lot) for it in trials if it.rule == GATEWAY),
+        )
+
+    def _has_pool(self, trial: Trial) -> bool:
+        """A reservation must also hold in the pools that the controller creates for a client's range."""
+        return not (trial.rule == RESERVATION and self._clients.has_range)
+
+    async def _write_pools(self, specs: dict[Lot, Object]) -> None:
+        async def write(lot: Lot) -> None:
+            spec = {"prefixLength": 24, **self._clients.pool_settings(lot), **specs[lot]}
+            await self._rig.apply(POOLS, lot.name, spec, None)
+
+        await asyncio.gather(*map(write, specs))
+        await self._wait_observed(POOLS, [*specs], must_be_ready=True)
+
+    async def _wait_observed(self, kind: Kind, lots: Sequence[Lot], *, must_be_ready: bool = False) -> None:
+        """Waits until the controller has processed the lots' objects. The clients keep trying meanwhile."""
+
+        def is_pending(item: Object) -> bool:
+            is_observed = item.get("status", {}).get("observedGeneration") == item["metadata"]["generation"]
+            return not is_observed or (must_be_ready and condition_of(item, "Ready").get("status") != "True")
+
+        async def pending() -> list[Object]:
+            await self._clients.addresses()
+            objects = await self._rig.objects(kind, None)
+            return [objects[lot.name] for lot in lots if is_pending(objects[lot.name])]
+
+        await async_wait_until(pending, accept=lambda items: not items, pause_s=PAUSE_S, timeout_s=STEP_S)
+
+    async def _settle(self, expected: set[str]) -> set[str]:
+        """Returns the assigned addresses, once the expected ones are among them and all work is done."""
+
+        async def are_assigned() -> bool:
+            return expected <= await self._clients.addresses()
+
+        with suppress(TimeoutError):  # the caller reports what is missing
+            await self._rig.controller.hasten(are_assigned, pause_s=PAUSE_S, timeout_s=STEP_S)
+        await self._rig.controller.advance(RETRIES_S)
+        return await self._clients.addresses()
+
+
+@pytest.fixture
+def cluster(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
+    """One node with a new daemon, because the pools of other columns would only slow it down."""
+    directory = tmp_path_factory.mktemp("shared")
+    config = directory / "config.toml"
+    config.write_text("wait_for_api_server = true\n")  # or a busy machine would hide a pod's annotations
+    with PodCluster(directory, own_api_server.kubeconfig, 1) as started:
+        daemon = started.daemons["node-1"]
+        daemon.plan = replace(daemon.plan, config=config)
+        daemon.start()
+        started.install_controller()
+        daemon.wait_ready()
+        yield started
+
+
+@pytest.mark.parametrize("column", COLUMNS)
+async def test_each_cell_of_the_table_is_true(cluster: PodCluster, column: str) -> None:
+    """A client gets an address that a rule guards exactly if the table says so, whichever came first."""
+    trials = plan_trials(column)
+    async with CLIENTS[column].running(cluster) as clients:
+        assigned = await Column(clients).run(trials)
+        wrong = [str(trial) for trial in trials if (trial.lot.last in assigned) != trial.is_served]
+        assert not wrong, "\n".join(wrong)
+        if TABLE[RESTRICTED][column] == ONLY_WARNS:
+            await check_warnings(
+                clients.rig, {trial.lot.name for trial in trials if trial.rule == RESTRICTED}
+            )
+
+
+async def check_warnings(rig: Rig, lots: set[str]) -> None:
+    """Clients of these lots, and of no others, get the warning that the table's note names."""
+
+    async def warned_lots() -> set[str]:
+        events = await rig.admin.listing(EVENTS, TENANT, fields="type=Warning,reason=PoolRestricted")
+        return {event["involvedObject"]["name"].rpartition("-")[0] for event in events.items}
+
+    assert await async_wait_until(warned_lots, accept=lambda warned: warned >= lots) == lots
+
+
+async def apply_example(rig: Rig, number: int) -> None:
+    """Creates the objects of one of the page's YAML blocks."""
+    for item in yaml.safe_load_all(re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[number]):
+        plural = f"{item['kind'].lower()}s".replace("policys", "policies")
+        await rig.admin.create(Kind(plural, *item["apiVersion"].split("/")), item)
+
+
+async def create_service(rig: Rig, namespace: str, annotations: Object, **more: str) -> str:
+    """Creates a LoadBalancer Service, and returns its name."""
+    spec = {"type": "LoadBalancer", "ports": [{"port": 80}], **more}
+    service = {"metadata": {"generateName": "web-", "annotations": annotations}, "spec": spec}
+    return str((await rig.admin.create(SERVICES, service, namespace))["metadata"]["name"])
+
+
+async def test_the_examples_work(cluster: PodCluster) -> None:
+    """The pool serves only its team, and the policy limits every annotation that can request static IPs."""
+    async with client_kinds.Services.running(cluster) as clients:
+        await check_restricted_pool(clients.rig)
+        await check_admission_policy(clients.rig)
+
+
+async def check_restricted_pool(rig: Rig) -> None:
+    """The team gets the first address, which another team can neither withhold nor request."""
+
+    async def wait_for(namespace: str, annotations: Object, text: str) -> None:
+        name = await create_service(rig, namespace, annotations)
+        read = partial(rig.admin.get, SERVICES, name, namespace)
+        await async_wait_until(read, accept=lambda service: text in json.dumps(service["status"]))
+
+    await rig.admin.create(NAMESPACES, {"metadata": {"name": "shop"}})
+    await create_service(rig, TENANT, {"weaveipam.io/addresses": "192.0.2.200"}, loadBalancerClass="other")
+    await apply_example(rig, 0)
+    await wait_for("shop", {}, '"ip": "192.0.2.200"')
+    await wait_for(TENANT, {"weaveipam.io/pools": "shop"}, '"reason": "PoolRestricted"')
+    await wait_for(TENANT, {"weaveipam.io/addresses": "192.0.2.205"}, '"reason": "PoolRestricted"')
+
+
+async def check_admission_policy(rig: Rig) -> None:
+    """The API server accepts no annotation and two static IPs, and rejects three."""
+    two = "198.51.100.1, 2001:db8::1"
+
+    async def rejection_of_three(key: str) -> str:
+        try:
+            await create_service(rig, TENANT, {key: f"{two},198.51.100.2"})
+        except InvalidError as error:
+            return str(error)
+        return ""
+
+    await apply_example(rig, 1)
+    for key in (*ADDRESSES, *FOREIGN_ADDRESSES):
+        assert "at most two" in await async_wait_until(partial(rejection_of_three, key), pause_s=0.5)
+        await create_service(rig, TENANT, {key: two})
+    await create_service(rig, TENANT, {})

@@ -94,13 +94,21 @@ def _conflicting(local: LocalState, replica: Allocation) -> list[Allocation]:
 
 def _precedes(local: LocalState, allocation: Allocation, replica: Allocation) -> bool:
     """
-    Returns whether an allocation on the disk began before the different one in a record.
+    Returns whether an allocation on the disk was last stated before the different one in a record.
+
+    The start of an allocation is not enough. An earlier restore may have brought back an old allocation that
+    its client has confirmed since, and a second restore must not prefer one that was released in between.
 
     Timestamps are whole seconds, so they can be equal. It is unlikely that the snapshot was taken within that
     very second, so a durable allocation on the disk wins a tie, unless its receipt is unverified.
     """
     wins_tie = is_durable_record(allocation) and not local.allocations.receipts.is_unverified(allocation)
-    return (allocation.since, wins_tie) <= (replica.since, False)
+    return (_stated_at(allocation), wins_tie) <= (_stated_at(replica), False)
+
+
+def _stated_at(allocation: Allocation) -> int:
+    """Returns when a client last allocated, confirmed or changed an allocation, as Unix time."""
+    return max(allocation.since, allocation.changed)
 
 
 def is_same(allocation: Allocation | None, replica: Allocation | None) -> bool:

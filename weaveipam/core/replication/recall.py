@@ -125,7 +125,8 @@ class Recall:
         """
         Explains why a release must be rejected for now, or returns None if it can proceed.
 
-        A release must not succeed while a record at another member could bring the key back.
+        A release must not succeed while a record at another member could bring the key back. That includes
+        the start: until it has heard from other members, a daemon cannot know whether its disk is current.
 
         Args:
             request: The release request.
@@ -145,10 +146,10 @@ class Recall:
         if allocation is None:
             may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
             if may_be_durable and not local.readiness.serving:
-                # Until it has heard from other members, a daemon cannot know whether its disk is new or
-                # outdated.
                 return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
             return self.why_waiting() if may_be_durable and self.is_pending() else None
+        if is_durable_record(allocation) and not local.readiness.serving:
+            return f"{local.me.name} is still starting, and its disk may be out of date. Try again."
         if self._may_be_outdated(allocation):
             return self.why_waiting()
         if not (local.foreign.includes(allocation) and self._receipts.is_confirmed(allocation)):

@@ -107,11 +107,18 @@ class Housekeeping:
         return self._next_check.at
 
     def start(self, now: float) -> None:
-        """Schedules the first check, which comes sooner while decisions still have to be unanimous."""
+        """
+        Schedules the first check.
+
+        It comes sooner while decisions still have to be unanimous. It also does if the restart has
+        interrupted this member's own ballot, because the electors may store no records until that ends.
+        """
         if not self._acceptor.state.config.by_majority:
             self._next_check.first_s = self._settings.repeat_s / 2
         self.schedule_mark_clearing(now)
         self.schedule_check(now)
+        if self._acceptor.state.freezes_names and self._proposer == self._acceptor.me:
+            self.check_soon(now)
 
     def schedule_mark_clearing(self, now: float) -> None:
         """Schedules or postpones the ballot that clears this member's mark, if it is marked as absent."""

@@ -195,11 +195,15 @@ class RecordClients:
         is_complete = all(machine.idle for machine in self._world.running())
         matches = [(client, *match) for client in self.by_key.values() for match in self.find(client)]
         for client, machine, allocation in matches:
-            if not client.is_busy and machine.running:
-                report_result = self._report_request(client, machine, is_allocation=False)
-                report_result(None, set(), None)
-                self._send(machine, Release(allocation.key), lambda _response: None)
+            self.discard(client, machine, allocation.key)
         return is_complete and not matches
+
+    def discard(self, client: RecordClient, machine: Machine, key: str) -> None:
+        """Releases one of a client's allocations as an operator would. Its state is then unknown."""
+        if not client.is_busy and machine.running:
+            report_result = self._report_request(client, machine, is_allocation=False)
+            report_result(None, set(), None)
+            self._send(machine, Release(key), lambda _response: None)
 
     def _report_request(
         self, client: RecordClient, machine: Machine, *, is_allocation: bool, ttl_s: int | None = None

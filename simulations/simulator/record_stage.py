@@ -22,6 +22,8 @@ from simulations.simulator.record_clients import RecordClient, RecordClients
 from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.world.machine import Machine
 from weaveipam.core.protocol.codec import WIRE
+from weaveipam.core.protocol.requests.conflicts import Conflicts, GetConflicts
+from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.state.replicas import inherited_from
 
 RESPONSE_S = 30.0
@@ -133,6 +135,10 @@ class RecordStage:
         state, machine = self._state, self._prepare(name, "leaves with its host")
         state.tell_to_leave(machine)
         state.retired.add(name)
+        self._wait(lambda: not machine.running, RESPONSE_S)
+        for key in self.stranded_keys(name):  # as the daemon's refusal tells the operator
+            if client := self.clients.by_key.get(key.partition(" of ")[0]):
+                self.clients.discard(client, machine, key)
         self._wait(lambda: not machine.running, RECOVERY_S)
         self._claim(f"[stuck] {name} leaves a repaired cluster", not machine.running)
         state.tell_to_stay(machine)
@@ -145,6 +151,17 @@ class RecordStage:
                 holders = (host.name for host, it in self.clients.find(client) if not inherited_from(it))
                 client.node = next(holders, name)
         self.repeat_all()
+
+    def stranded_keys(self, name: str) -> list[str]:
+        """Returns a daemon's keys in another node's `per_node` block, whose addresses it cannot reclaim."""
+        machine = self._world.machines[name]
+        if not (machine.running and machine.idle):
+            return []
+        conflicts, pools = machine.show(GetConflicts()), machine.show(GetPools())
+        if not isinstance(conflicts, Conflicts) or not isinstance(pools, PoolList):
+            return []
+        divided = [part.range for use in pools.pools if use.pool.per_node for part in use.pool.ranges]
+        return sorted({it.key for it in conflicts.foreign if any(part.meet(it.range) for part in divided)})
 
     def bring_back(self, name: str) -> None:
         """Boots a lost host with the disk that it has."""

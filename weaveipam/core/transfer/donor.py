@@ -271,7 +271,9 @@ class Donor:
             return refuse(header, request, RefusalReason.NONE_FREE)
         # Any loan in the piece is to the sender, because `_is_free` would otherwise have returned False.
         lent = meeting(self._local.loans.ranges(pool_slice.ring), request.piece)
-        cooling = [CoolingRange(pool_slice.ring, addresses) for addresses in lent]
+        spaces = self._local.pools.spaces_in(pool_slice.ring, request.piece)
+        released = [part for space, piece in spaces for part in space.space.cooling_within(piece)]
+        cooling = [CoolingRange(pool_slice.ring, addresses) for addresses in union((*lent, *released))]
         return self.grant(request.ring, request.piece, header.sender, request.request, now, cooling)
 
     def can_receive(self, peer: Peer) -> bool:
@@ -284,7 +286,8 @@ class Donor:
         Returns whether a whole range is free on this daemon, so that it can be granted as a piece.
 
         In a `per_node` pool, the range must not overlap this daemon's own block. It may contain addresses
-        that `requester` is already using (which are *lent* to it), but no other addresses in use.
+        that `requester` is already using (which are *lent* to it), but no other addresses in use. Such a
+        range is the requester's former block, so it may also be in the cooldown that follows a removal.
         """
         pool_space = self._local.pools.spaces.get(pool_slice)
         if pool_space is None:
@@ -299,15 +302,23 @@ class Donor:
         if (block and block.meet(addresses)) or not self._local.has_received(pool_slice.ring, addresses):
             return False
         loans = self._local.loans.meeting(pool_slice.ring, addresses)
-        not_lent = subtract([addresses], (loan.loan.range for loan in loans if loan.holder == requester))
-        return not self._local.allocations.within(pool_slice.ring, addresses) and all(
-            self._local.usable_parts(pool_slice.ring, part) == (part,)
-            and all(
-                space.space.free_within(piece) == piece.size  # includes the reserved slice
-                for space, piece in self._local.pools.spaces_in(pool_slice.ring, part)
-            )
-            for part in not_lent
+        lent = [loan.loan.range for loan in loans if loan.holder == requester]
+        if self._local.allocations.within(pool_slice.ring, addresses):
+            return False
+        return all(
+            self._is_unused(pool_slice.ring, part, may_cool=bool(lent))
+            for part in subtract([addresses], lent)
         )
+
+    def _is_unused(self, ring: RingId, addresses: Range, *, may_cool: bool) -> bool:
+        """Returns whether all allocatable addresses of a range are free or, with `may_cool`, cooling."""
+        if self._local.usable_parts(ring, addresses) != (addresses,):
+            return False
+        for pool_space, piece in self._local.pools.spaces_in(ring, addresses):  # includes the reserved slice
+            cooling = pool_space.space.cooling_within(piece) if may_cool else ()
+            if pool_space.space.free_within(piece) + sum(part.size for part in cooling) != piece.size:
+                return False
+        return True
 
     def grant(
         self,

@@ -144,10 +144,7 @@ class Recall:
         if name is not None and self._is_listed(name):
             return _WHY_LISTED
         if allocation is None:
-            may_be_durable = key is not None and not key.startswith((CNI, GATEWAY, NODE))
-            if may_be_durable and not local.readiness.serving:
-                return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
-            return self.why_waiting() if may_be_durable and self.is_pending() else None
+            return self._why_key_may_exist(key)
         if is_durable_record(allocation) and not local.readiness.serving:
             return f"{local.me.name} is still starting, and its disk may be out of date. Try again."
         if self._may_be_outdated(allocation):
@@ -161,6 +158,14 @@ class Recall:
         if holder is None or holder == local.me or is_lost(allocation):
             return None
         return f"{holder.name} has inherited key {allocation.key}. Release it there, or wait for that daemon."
+
+    def _why_key_may_exist(self, key: str | None) -> str | None:
+        """Explains why a key that the disk lacks may have a record elsewhere, or returns None."""
+        if key is None or key.startswith((CNI, GATEWAY, NODE)):
+            return None
+        if not self._local.readiness.serving:
+            return f"{self._local.me.name} is still starting, and does not know key {key} yet. Try again."
+        return self.why_waiting() if self.is_pending() else None
 
     def _is_listed(self, place: Place) -> bool:
         """Returns whether a ballot has collected an earlier identity's record, and would miss a tombstone."""

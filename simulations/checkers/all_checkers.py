@@ -27,6 +27,7 @@ from simulations.checkers.progress import Progress
 from simulations.checkers.records import Records
 from simulations.checkers.replicas import Replicas
 from simulations.checkers.resilience import Resilience
+from simulations.checkers.routes import Routes
 from simulations.checkers.sequential import Sequential
 from simulations.checkers.terms import Terms
 from simulations.checkers.uniqueness import Uniqueness
@@ -71,6 +72,7 @@ def all_checkers(cooldown_s: float) -> list[Checker]:
         Majority(),
         Progress(),
         Resilience(),
+        Routes(),
     ]
 
 

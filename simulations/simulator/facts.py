@@ -22,9 +22,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeAlias
 
-from ring.address import Range
+from ring.address import Family, Range
 from ring.ring import Peer, Run
 from weaveipam.core.protocol.requests.allocation import Allocate
+from weaveipam.core.protocol.requests.routing import RoutingView
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
 
 
@@ -418,6 +419,19 @@ class Observed:
 
 
 @dataclass(frozen=True, slots=True)
+class RoutesObserved:
+    """The routes of all daemons in a settled cluster, and where the addresses are in use."""
+
+    when: float
+    routes: Mapping[str, RoutingView]
+    """The routes of each serving daemon, by machine name."""
+    hosts: Mapping[str, str]
+    """The host in the endpoint of each of those daemons."""
+    holders: Mapping[tuple[Family, Range], frozenset[str]]
+    """The machines at which a key has each address or block of the default network."""
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterAdapted:
     """The running daemons have a quorum, and have had time to adapt to the members that are down."""
 
@@ -530,4 +544,5 @@ Fact: TypeAlias = (
     | RecordResult
     | Replicated
     | Observed
+    | RoutesObserved
 )

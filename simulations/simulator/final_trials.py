@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from random import Random
 
+from ring.address import Family
 from simulations.checkers.progress import decision_s
 from simulations.simulator.facts import QuorumConnected, QuorumReachable
 from simulations.simulator.faults import scaling
@@ -24,16 +25,19 @@ from simulations.simulator.faults.pool_changes import new_pool
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.workloads.clients import ClientBehaviour
 from simulations.simulator.workloads.cluster_keys import NameClients
+from simulations.simulator.workloads.gateways import gateways_of
 from simulations.simulator.workloads.policies import RequestOptions
 from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.network import Quality
 from weaveipam.core.protocol.requests import Response
-from weaveipam.core.protocol.requests.allocation import Want
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Want
 from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.state.settings import AllocationSettings
 
 LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
 """The ranges of the pool that `grow_with_quorum` creates and then widens."""
+GATEWAY_S = 10.0
+"""Seconds within which a daemon of a settled cluster reserves a gateway."""
 SPREAD_S = 0.5
 """Seconds within which a decision reaches all connected members."""
 REPLICATION_S = 10.0
@@ -51,6 +55,32 @@ BUSY_S = 1.5
 """Seconds for which a daemon is paused, so that it misses the creation of a pool."""
 NOTICE_CHECKS = 3
 """The time that electors get to adapt to zones or an announced scale-down, in units of `member_check_s`."""
+
+
+def reserve_gateways(stage: SimulatedStage, rng: Random) -> None:
+    """Specifies a new gateway in each pool at one daemon, which must reserve it unless a key has it."""
+    world = stage.world
+    if stage.fault_state.gone or world.has_lost_records or world.departed or not world.running():
+        return  # the gateway's owner may never respond
+    for pool in stage.clients.client_pools():
+        gateways = gateways_of(pool, rng.random())
+        options = RequestOptions(pool.network, (Want(pools=(pool.name,)),), gateways=gateways)
+        client = stage.clients.add_with_options(rng.choice(world.running()), options)
+        stage.run(GATEWAY_S)
+        if client.size and gateways.named:
+            is_taken = any(
+                _has_address(machine, pool.network, *gateways.named[0]) for machine in world.running()
+            )
+            stage.claim(f"the gateway of pool {pool.name} is reserved", is_taken)
+
+
+def _has_address(machine: Machine, network: str, family: Family, address: int) -> bool:
+    """Returns whether a daemon has allocated an address, or cannot be asked at the moment."""
+    listing = machine.show(GetAllocations()) if machine.idle else None
+    if not isinstance(listing, Allocations):
+        return True
+    ranges = (part for allocation in listing.allocations for part in allocation.ranges)
+    return any(ring == (network, family) and address in addresses for ring, addresses in ranges)
 
 
 def grow_with_quorum(stage: SimulatedStage, rng: Random) -> None:

@@ -8,10 +8,11 @@ of address ownership). Its queries are read-only and are not traced, so they do 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
+from ring.address import Family, Range
 from ring.ring import Run
-from simulations.simulator.facts import Observed, RecentUse, View
+from simulations.simulator.facts import Observed, RecentUse, RoutesObserved, View
 from simulations.simulator.outcome import Chart, Mark
 from simulations.simulator.phases import PhaseLog
 from simulations.simulator.pools import reported_pools
@@ -19,6 +20,9 @@ from simulations.simulator.samples import Samples
 from simulations.simulator.world.machine import Machine
 from simulations.simulator.world.views import runs_of, view_of
 from simulations.simulator.world.world import World
+from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
+from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
+from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 SMALL_CLUSTER_MAX = 12
 """The largest cluster in which rings are compared whenever ownership may have changed."""
@@ -86,7 +90,23 @@ class Observer:
         )
         if settled:
             self.samples.settle(views.values())
+        if self._is_small:
+            self._observe_routes([name for name, view in views.items() if view.serving], settled=settled)
         return views
+
+    def _observe_routes(self, names: Sequence[str], *, settled: bool) -> None:
+        """
+        Asks daemons for their routes, and reports them if the cluster has settled.
+
+        The earlier queries matter too, because a daemon derives each response from the previous one.
+        """
+        machines = {name: self.world.machines[name] for name in names}
+        responses = {name: machine.show(GetRouting()) for name, machine in machines.items()}
+        if not settled:
+            return
+        routes = {name: view for name, view in responses.items() if isinstance(view, RoutingView)}
+        hosts = {name: machine.settings.endpoint.host for name, machine in machines.items()}
+        self.world.emit(RoutesObserved(self.world.now, routes, hosts, _holders(machines.values())))
 
     def views(self) -> dict[str, View]:
         """Returns the state of each daemon that can be queried now, by machine name."""
@@ -194,3 +214,17 @@ class Observer:
 
     def _rings(self, machine: Machine) -> tuple[tuple[Run, ...], ...]:
         return tuple(runs_of(machine, ring) for ring in self.world.rings)
+
+
+def _holders(machines: Iterable[Machine]) -> dict[tuple[Family, Range], frozenset[str]]:
+    """Returns the machines at which a key uses each address or block of the default network."""
+    holders: dict[tuple[Family, Range], frozenset[str]] = {}
+    for machine in machines:
+        listing = machine.show(GetAllocations())
+        for allocation in listing.allocations if isinstance(listing, Allocations) else ():
+            if allocation.network != DEFAULT_NETWORK or allocation.is_idle:
+                continue
+            for address in allocation.client_addresses:
+                place = address.family, address.range
+                holders[place] = holders.get(place, frozenset()) | {machine.name}
+    return holders

@@ -80,6 +80,8 @@ STICKY_CLIENT_CHANCE = 0.3
 """The probability that a client uses a name, in a run with sticky names."""
 INSPECTION_CHANCE = 0.1
 """The probability that a run has network checks. It has history queries with the same probability."""
+GATEWAY_RUN_CHANCE, GATEWAY_CLIENT_CHANCE = 0.2, 0.3
+"""The probability that a run's clients specify gateways, and that a client in such a run does."""
 CLUSTER_KEYS_CHANCE = 2 / 3
 """The probability that a run with sticky names also has cluster-wide keys and shared addresses."""
 ROOMY_POOL_CHANCE = 0.15
@@ -227,7 +229,7 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     seconds = rng.uniform(30.0, 60.0)
     pools, size = _random_pools(rng, is_roomy=Random(f"{seed}/roomy").random() < ROOMY_POOL_CHANCE)
     pools = (_with_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
-    behaviour = _with_ttls(seed, _random_behaviour(rng, size))
+    behaviour = _with_gateways(seed, _with_ttls(seed, _random_behaviour(rng, size)))
     node_labels: tuple[policies.Labels, ...] = ()
     policy_rng = Random(f"{seed}/policies")
     if policy_rng.random() < policies.POLICIES_CHANCE:
@@ -335,7 +337,7 @@ def _play_swarm(
     AdmissionOperator(state, Random(f"{seed}/attendant")).poll()
     stage.judge()
     wait_for_adaptation(stage)
-    _run_final_trials(stage, seed, fault_names)
+    _run_final_trials(stage, seed, fault_names, behaviour)
     return choices
 
 
@@ -345,9 +347,13 @@ def _monitor_health(stage: SimulatedStage, behaviour: ClientBehaviour) -> None:
         HealthMonitor(stage.fault_state).start()
 
 
-def _run_final_trials(stage: SimulatedStage, seed: str, fault_names: Sequence[str]) -> None:
-    """Runs the final trials for the run's faults, and stops at the first violation."""
+def _run_final_trials(
+    stage: SimulatedStage, seed: str, fault_names: Sequence[str], behaviour: ClientBehaviour
+) -> None:
+    """Runs the final trials for the run's faults and clients, and stops at the first violation."""
     world, state = stage.world, stage.fault_state
+    if behaviour.gateway and not stage.checkers.violations:
+        final_trials.reserve_gateways(stage, Random(f"{seed}/trial/gateways"))
     has_losses = bool(state.gone - state.removed) or world.has_lost_records
     if has_losses and not stage.checkers.violations and has_majority(world):
         final_trials.grow_with_quorum(stage, Random(f"{seed}/growth"))
@@ -496,6 +502,13 @@ def _with_ttls(seed: str, behaviour: ClientBehaviour) -> ClientBehaviour:
     return replace(behaviour, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
 
 
+def _with_gateways(seed: str, behaviour: ClientBehaviour) -> ClientBehaviour:
+    """Returns the behaviour of clients that specify gateways, if the seed selects that."""
+    if Random(f"{seed}/gateways").random() < GATEWAY_RUN_CHANCE:
+        return replace(behaviour, gateway=GATEWAY_CLIENT_CHANCE)
+    return behaviour
+
+
 def _describe_behaviour(behaviour: ClientBehaviour) -> str:
     chances = {
         "repeated": behaviour.repeat,
@@ -507,6 +520,7 @@ def _describe_behaviour(behaviour: ClientBehaviour) -> str:
         f"for {behaviour.ttl_s} s": behaviour.ttl,
         "choosy": behaviour.random_options,
         "sticky": behaviour.sticky,
+        "with a gateway": behaviour.gateway,
     }
     details = ", ".join(f"{chance:.0%} {name}" for name, chance in chances.items() if chance)
     return f"{behaviour.adds_per_s:.1f} per second, held for {behaviour.hold_s:g} s" + (

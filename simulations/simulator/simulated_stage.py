@@ -46,6 +46,7 @@ from simulations.simulator.world.views import is_ready, pools_of
 from simulations.simulator.world.world import World
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import Key, KeyRing
+from weaveipam.core.protocol.keys import GATEWAY
 from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import Order, Pool
@@ -470,7 +471,9 @@ class SimulatedStage:
         }
         for name, view in views.items():
             keys = {client.key for client in self.clients.active.values() if client.machine.name == name}
-            leaked = sorted(view.keys - keys - may_be_duplicated)
+            leaked = sorted(
+                key for key in view.keys - keys - may_be_duplicated if not key.startswith(GATEWAY)
+            )
             if leaked:
                 self.checkers.report(
                     "durability", self.world.now, f"{name} has keys that no client uses: {leaked[:5]}"

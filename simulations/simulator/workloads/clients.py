@@ -24,6 +24,7 @@ from itertools import count
 from random import Random
 
 from ring.address import Family, Range
+from simulations.simulator.workloads.gateways import gateways_of
 from simulations.simulator.workloads.policies import (
     RequestOptions,
     kind_for,
@@ -102,6 +103,8 @@ class ClientBehaviour:
     """The probability of sending a request from `policies.random_request` instead of a plain one."""
     sticky: float = 0.0
     """The probability of using one of a few sticky names, which keep their addresses between clients."""
+    gateway: float = 0.0
+    """The probability of specifying a gateway, which the daemon must reserve."""
 
 
 @dataclass(slots=True, eq=False)
@@ -189,6 +192,8 @@ class Clients:
             options = random_request(tuple(pools.values()), rng)
         if behaviour.sticky and rng.random() < behaviour.sticky:
             options = self._sticky_request(rng.randrange(NAMES_COUNT))
+        if behaviour.gateway and pool in pools and rng.random() < behaviour.gateway:
+            options = options._replace(gateways=gateways_of(pools[pool]))
         if behaviour.ttl and rng.random() < behaviour.ttl:
             client.ttl_s, client.lapses = behaviour.ttl_s, rng.random() < behaviour.lapse
             self.ttl_s_max = max(self.ttl_s_max, behaviour.ttl_s)
@@ -294,6 +299,7 @@ class Clients:
             subject=options.subject,
             routed=options.routed,
             packed=not (client.durable or client.ttl_s),  # such clients use HTTP, so pools mix both orders
+            gateways=options.gateways,
             at=1 + int(self.world.timeline.now),
         )
         self._request(client, request, behaviour)

@@ -18,7 +18,15 @@ from weaveipam.config.ranges import apply_limit
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal, Response
-from weaveipam.core.protocol.requests.allocation import NOBODY, Allocate, Allocated, Subject, Want
+from weaveipam.core.protocol.requests.allocation import (
+    NO_GATEWAYS,
+    NOBODY,
+    Allocate,
+    Allocated,
+    Gateways,
+    Subject,
+    Want,
+)
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import (
     DEFAULT_NETWORK,
@@ -169,6 +177,7 @@ class RequestOptions(NamedTuple):
     sticky: bool = False
     routed: tuple[tuple[Family, Range], ...] = ()
     """The pool ranges for which the client's host has routes."""
+    gateways: Gateways = NO_GATEWAYS
 
 
 def random_request(pools: Sequence[Pool], rng: Random) -> RequestOptions:

@@ -50,10 +50,12 @@ from weaveipam.core.replication.replica_set import ReplicaSet
 from weaveipam.core.requests.allocator import Allocator
 from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.pool_choice import _implied_by_ranges
+from weaveipam.core.requests.routing import Routing
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.audit import audit
 from weaveipam.core.state.coalescer import Coalescer
 from weaveipam.core.state.expiry import Expirations
+from weaveipam.core.state.gateways import GatewayReservations
 from weaveipam.core.state.grants import Grants
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import NameStore
@@ -568,6 +570,23 @@ DEFECTS = (
         caught_by="policies",
         seed=4,
         tuned=((policies, "POLICIES_CHANCE", 1.0), (policies, "DERIVED_CHANCE", 1.0)),
+    ),
+    defect(
+        "routes-keep-lost-ranges",
+        "A daemon keeps routing a range to the member that has transferred it.",
+        Mutation(Routing._update_members, "lost.get(name, ())", "()"),
+        caught_by="routes",
+        seed=1,
+        faults=(),
+    ),
+    defect(
+        "gateway-not-claimed",
+        "A daemon reserves a client's gateway only if it already owns that address.",
+        Mutation(GatewayReservations._reserve, "not pool.per_node", "False"),
+        caught_by="claim",
+        seed=2,
+        faults=(),
+        tuned=((simulations.simulator.run, "GATEWAY_RUN_CHANCE", 1.0),),
     ),
     defect(
         "cooling-forgotten",

@@ -19,12 +19,19 @@ from cni.conflists import Example, NetworkKind
 from cni.install import install_conflist, install_programs
 from simulations.demo import why_no_namespaces
 from simulations.testbeds.hosts.cluster import plan_cluster
-from simulations.testbeds.hosts.conflist import Attachment, ConflistRunner, PluginError, addresses_of
+from simulations.testbeds.hosts.conflist import (
+    DEBIAN_PLUGINS,
+    Attachment,
+    ConflistRunner,
+    PluginError,
+    addresses_of,
+)
 from simulations.testbeds.hosts.namespaces import Lab, ping
 from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.hosts.routed_cluster import RoutesProcess
 from support.patience import PATIENCE_S
+from weaveipam.client.sync_client import Client
 from weaveipam.routing.state import read_state
 
 HOST = "172.30.0.11"
@@ -291,6 +298,34 @@ def test_deleted_routes_to_a_pod_come_back(program: Path, kind: NetworkKind, tmp
             routes.start()
             node.daemon.wait(is_reached, "connected to its pod")
             assert 1 == node.run(node.namespace, "ip", "route").count("dev veth")
+
+
+@pytest.mark.parametrize(
+    ("network", "distinct"), [(NetworkKind.VETH, 17), (NetworkKind.BRIDGE, 20), (None, 20)]
+)
+def test_only_routed_pods_reuse_addresses_early(
+    program: Path, tmp_path: Path, network: NetworkKind | None, distinct: int
+) -> None:
+    """Bridge and HTTP clients get the longest idle address, because neighbours remember MAC addresses."""
+    assert program.exists()
+    paths = (tmp_path / "bin", DEBIAN_PLUGINS)
+    with Lab() as lab:
+        node = start(lab, tmp_path, network or NetworkKind.BRIDGE, "pods=10.32.0.0/25")
+        with node.daemon, Client(str(node.daemon.socket)) as client:
+            node.daemon.wait_ready()
+            client.update_pool("pods", cooldown=0)
+            (conflist,) = (tmp_path / "net.d").glob("*.conflist")
+            runner = ConflistRunner(conflist, paths, node.namespace)
+            pod, addresses = Attachment("pod", lab.add_pod()), set()
+            for _ in range(20):
+                if network is None:
+                    addresses.add(str(client.allocate("vm").addresses[0].address))
+                    client.release("vm")
+                else:
+                    addresses.update(addresses_of(runner.add(pod)))
+                    runner.delete(pod)
+
+    assert len(addresses) == distinct
 
 
 def test_the_routes_process_restores_host_ports(program: Path, tmp_path: Path) -> None:

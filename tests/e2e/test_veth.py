@@ -46,6 +46,7 @@ from support.patience import PATIENCE_S
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing import state
 from weaveipam.routing.pods.host_ports import HostPorts
+from weaveipam.routing.pods.stale_host_ports import INSTALLED_NETWORK
 from weaveipam.routing.state import State, StateFile
 from weaveipam.system.log import PlainLog
 
@@ -617,6 +618,53 @@ def test_only_running_pods_get_their_host_ports_back(node: Node) -> None:
     restore_host_ports(node)
     assert "rule" not in node.remains()
     node.call("DEL", pod, runtimeConfig=PORTS)
+
+
+@pytest.mark.parametrize("kind", [NetworkKind.VETH, NetworkKind.ROUTED])
+def test_saved_rules_of_deleted_pods_are_removed(node: Node, kind: NetworkKind) -> None:
+    """A deleted pod's saved rules go, even if its address is in use again. Other networks keep theirs."""
+    ports = {"portMappings": [{"hostPort": 8080, "containerPort": 80, "protocol": "udp"}]}
+    runtime, old = node.runtime(kind), node.pod(capabilities=ports)
+    reused = addresses_of(runtime.add(old))[0]
+    rules = run(node.namespace, "iptables-save -t nat")
+    rules6 = run(node.namespace, "ip6tables-save -t nat")
+    runtime.delete(old)
+    run(node.namespace, f"iptables-restore <<'END'\n{rules}END\nip6tables-restore <<'END'\n{rules6}END")
+    foreign = {"name": "other", "cniVersion": "0.4.0", "runtimeConfig": PORTS}
+    foreign["prevResult"] = {"cniVersion": "0.4.0", "ips": [{"version": "4", "address": "10.32.0.251/24"}]}
+    portmap = DEBIAN_PLUGINS / "portmap"
+    within(node.namespace, partial(call_plugin, portmap, "ADD", node.pod(), foreign, node.paths))
+    runtime.add(node.pod(args=f"IP={reused}"))
+    new = node.pod(capabilities=ports)
+    addresses = addresses_of(runtime.add(new))
+    run(node.namespace, "ip link set lo up")
+    create = partial(socket.socket, type=socket.SOCK_DGRAM)
+
+    with within(node.namespace, create) as client, within(Path(new.netns).name, create) as server:
+        server.bind(("", 80))
+        server.settimeout(PATIENCE_S)
+        client.sendto(b"misdirected", ("10.32.0.1", 8080))
+        restore_host_ports(node)
+        client.sendto(b"arrives", ("10.32.0.1", 8080))
+        assert server.recv(64) == b"arrives"
+    assert targets(node) == {*addresses, "10.32.0.251"}
+
+
+def test_the_installed_network_is_known_by_name(daemon: Daemon) -> None:
+    """The routes process recognizes the installed network's rules after a reboot, before any pod starts."""
+    assert Example(daemon.cni_socket).document()["name"] == INSTALLED_NETWORK
+
+
+def test_a_pod_without_an_allocation_keeps_its_host_ports(node: Node) -> None:
+    """A connected pod of `ptp` keeps its rules, although neither a note nor the daemon knows of it."""
+    runtime, pod = node.runtime(NetworkKind.ROUTED), node.pod(capabilities=PORTS)
+    runtime.add(node.pod())
+    addresses = addresses_of(runtime.add(pod))
+    key = f"cni/{node.namespace}/{pod.container_id}/eth0"
+    assert forks.run("--socket", node.daemon.socket, "release", "--key", key).returncode == 0
+    restore_host_ports(node)
+
+    assert targets(node) == set(addresses)
 
 
 def test_without_the_daemon(node: Node) -> None:

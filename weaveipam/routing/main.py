@@ -28,6 +28,7 @@ from weaveipam.routing.firewall.reconciler import Firewall, FirewallInputs
 from weaveipam.routing.kernel.iptables import IptablesError
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.model import Port, View
+from weaveipam.routing.pods.departed_pods import DepartedPods
 from weaveipam.routing.pods.host import Host, ReconcileResult
 from weaveipam.routing.pods.host_ports import HostPorts
 from weaveipam.routing.pods.owners import OwnersWatch
@@ -112,10 +113,11 @@ class RoutesLoop:
         """
         self._outcome: ReconcileResult | None = None
         """The result of the last successful reconciliation."""
-        self._outcome_changed = threading.Event()
+        self._other_rules_due = threading.Event()
         self._route_rounds = Rounds(self.wake)
         self._rule_rounds = Rounds(self._rules_due.set)
-        self._pods = PodRoutes(config.socket, log)
+        self._departed = DepartedPods(log, self._other_rules_due.set)
+        self._pods = PodRoutes(config.socket, log, self._departed.add)
         self._inspector = HostInspector(
             config, log, self._repair, lambda: [*findings(), *self._findings()], self._announcer
         )
@@ -240,7 +242,7 @@ class RoutesLoop:
         self._log.update("kernel", None)
         if outcome != self._outcome:
             self._outcome = outcome
-            self._outcome_changed.set()
+            self._other_rules_due.set()
         self._pods.set_prefixes(outcome.prefixes)
         sources = {} if view.state in _LEAVING else outcome.sources
         self._tunnel_addresses.set_desired(view.name, sources, outcome.pools, view.draining)
@@ -332,15 +334,19 @@ class RoutesLoop:
             self._rules_due.wait(CHECK_S)
 
     def _watch_other_rules(self) -> None:
-        """Reacts to changes in other programs' rules. Has its own thread, so that it delays no Service."""
+        """Reacts to other programs' rules and to ended pods. Has its own thread, to delay no Service."""
         tracking = TunnelTracking(self._config.track_tunnel, self._log)
         host_ports = HostPorts(self._config.socket, self._log)
-        while True:
-            self._outcome_changed.clear()
+
+        def update_rules() -> None:
             if self._outcome is not None:
                 tracking.reconcile(self._outcome.tunnel, time.monotonic())
             host_ports.reconcile()
-            self._outcome_changed.wait(CHECK_S)
+
+        while True:
+            self._other_rules_due.clear()
+            self._departed.clean_up(update_rules)
+            self._other_rules_due.wait(CHECK_S)
 
     def _wait_for_round(self, netlink: Netlink, events: RouteEvents, host: Host, nodes: int) -> str:
         """Waits until a full reconciliation is due, and returns why."""

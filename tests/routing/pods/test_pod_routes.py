@@ -15,6 +15,7 @@ from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import Route
+from weaveipam.routing.model import Address
 from weaveipam.routing.pods.pod_routes import (
     FINDING_TTL_S,
     NAME,
@@ -42,7 +43,9 @@ class Node:
 
     def restart(self) -> None:
         """Starts over as a new process does."""
-        self.pods = PodRoutes(str(self.directory / "api.sock"), PlainLog("json", Level.INFO, io.StringIO()))
+        log = PlainLog("json", Level.INFO, io.StringIO())
+        self.departed: set[Address] = set()
+        self.pods = PodRoutes(str(self.directory / "api.sock"), log, self.departed.update)
         self.pods.set_prefixes(PREFIXES)
 
     def ip(self, *commands: str) -> str:
@@ -126,6 +129,22 @@ def test_the_next_process_restores_without_the_daemon(node: Node) -> None:
     node.pods.set_prefixes(())
 
     assert node.reconcile() == BOTH
+
+
+@pytest.mark.parametrize("history", ["seen", "never seen", "restarted"])
+def test_a_deleted_pod_is_reported(node: Node, history: str) -> None:
+    """A pod's end is reported even if it was very short-lived, or ended while the process was down."""
+    if history != "never seen":
+        node.ip("route del 10.32.0.7")
+        node.reconcile()
+        assert not node.departed, "a pod that has only lost its route has not ended"
+    node.ip("link del veth1")
+    if history == "restarted":
+        node.events.consume(())
+        node.restart()
+    node.reconcile(PAUSE_S)
+
+    assert set(map(str, node.departed)) == set(BOTH)
 
 
 def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from ring.address import Family, format_address
 
@@ -20,6 +21,24 @@ CNI = "cni/"
 """The prefix of the keys of CNI containers."""
 
 _ATTACHMENT = re.compile(CNI + r"(?P<network>[^/]+)/(?P<container>[^/]+)/(?P<ifname>[^/]+)")
+
+
+class CniContainer(NamedTuple):
+    """A container in a CNI network."""
+
+    network: str
+    id: str
+
+
+def container_of(key: str) -> CniContainer | None:
+    """
+    Returns the container that a key belongs to, or None for any other key.
+
+    >>> container_of("cni/storage/4f2a/net1")
+    CniContainer(network='storage', id='4f2a')
+    """
+    match = _ATTACHMENT.fullmatch(key)
+    return CniContainer(match["network"], match["container"]) if match else None
 
 
 def interface_of(key: str) -> str:

@@ -1,14 +1,14 @@
 """
-Deletes the conntrack entries of flows that began while their NAT rule was missing.
+Deletes the conntrack entries of flows that began while their NAT rule was missing, or whose pod is gone.
 
 The kernel consults NAT rules only for the first packet of a flow. A UDP client that keeps sending from one
-port keeps its untranslated entry alive, and never gets a reply. The attributes are from
+port keeps its outdated entry alive, and so gets no reply, or reaches the wrong pod. The attributes are from
 `linux/netfilter/nfnetlink_conntrack.h`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache, partial
 from ipaddress import ip_address
 from typing import NamedTuple
@@ -23,22 +23,26 @@ from weaveipam.routing.kernel.rules import IPS_DST_NAT, IPS_SRC_NAT
 from weaveipam.routing.model import POD_DEVICES, TUNNEL_DEVICE, Address, Port, Prefix
 
 _IP: Schema = {"v4_src": (1, bytes), "v4_dst": (2, bytes), "v6_src": (3, bytes), "v6_dst": (4, bytes)}
-_TUPLE: Schema = {"ip": (1, _IP), "proto": (2, {"num": (1, bytes), "src_port": (2, bytes)})}
+_PORTS: Schema = {"num": (1, bytes), "src_port": (2, bytes), "dst_port": (3, bytes)}
+_TUPLE: Schema = {"ip": (1, _IP), "proto": (2, _PORTS)}
 _KEY: Schema = {"tuple_orig": (1, _TUPLE), "id": (12, int), "zone": (18, bytes)}
 _FLOWS = Kind(
     0, {**_KEY, "tuple_reply": (2, _TUPLE), "status": (3, int), "status_mask": (26, int)}, subsystem=1
 )
-_IPS_SEEN_REPLY = 0x2
+_IPS_SEEN_REPLY, _IPS_ASSURED = 0x2, 0x4
 _PROTOCOLS = {6: "tcp", 17: "udp", 132: "sctp"}
 
 
 class _Flow(NamedTuple):
-    """A flow without replies and without source NAT. Its destination and port are those after any DNAT."""
+    """A flow, with its source before any SNAT, and its destination after any DNAT."""
 
     source: Address
     destination: Address
     port: Port
+    """The port that the client has called, before any DNAT."""
     is_dnat: bool
+    is_connection: bool
+    """Whether the flow has completed a handshake, so that another host would reject its packets."""
 
 
 def reset_flows_from_pods(pods: Mapping[Prefix, bool], exceptions: Collection[Prefix]) -> None:
@@ -50,7 +54,7 @@ def reset_flows_from_pods(pods: Mapping[Prefix, bool], exceptions: Collection[Pr
             flow.source, flow.destination, pods, exceptions
         )
 
-    _delete_flows(next(iter(pods)).version, is_stale)
+    _delete_unanswered(next(iter(pods)).version, is_stale)
 
 
 def reset_flows_from_node(prefixes: Collection[Prefix], node: Address | None) -> None:
@@ -68,7 +72,7 @@ def reset_flows_from_node(prefixes: Collection[Prefix], node: Address | None) ->
                 return False
             return device.name == TUNNEL_DEVICE or (flow.is_dnat and flow.source != node)
 
-        _delete_flows(next(iter(prefixes)).version, is_stale)
+        _delete_unanswered(next(iter(prefixes)).version, is_stale)
 
 
 def reset_flows_to_ports(version: int, ports: Collection[tuple[Address | None, Port]]) -> None:
@@ -79,7 +83,34 @@ def reset_flows_to_ports(version: int, ports: Collection[tuple[Address | None, P
         is_mapped = (None, flow.port) in ports or (flow.destination, flow.port) in ports
         return is_mapped and flow.destination in local and not flow.is_dnat
 
-    _delete_flows(version, is_stale)
+    _delete_unanswered(version, is_stale)
+
+
+def reset_flows_to_targets(version: int, targets: Collection[tuple[Port, Address]]) -> None:
+    """Deletes the entries that lead from a host port to an address. Raises OSError if netlink fails."""
+
+    def is_stale(flow: _Flow) -> bool:
+        return flow.is_dnat and (flow.port, flow.destination) in targets
+
+    _delete_involving(version, {address for _, address in targets}, is_stale)
+
+
+def reset_flows_of_pods(addresses: Collection[Address]) -> None:
+    """
+    Deletes the entries from and to the addresses of pods that have ended. Raises OSError if netlink fails.
+
+    An address that is still routed may already have a holder, such as a virtual machine that has migrated.
+    Its established connections are kept, because only that holder can accept their packets.
+    """
+    with Netlink() as netlink:
+        unused = {address for address in addresses if not look_up(netlink, address).device.number}
+
+    def is_stale(flow: _Flow) -> bool:
+        gone = unused if flow.is_connection else addresses
+        return flow.source in gone or flow.destination in gone
+
+    for version in FAMILIES:
+        _delete_involving(version, [it for it in addresses if it.version == version], is_stale)
 
 
 def _local_addresses() -> dict[Address, set[int]]:
@@ -91,12 +122,30 @@ def _local_addresses() -> dict[Address, set[int]]:
     return devices
 
 
-def _delete_flows(version: int, is_stale: Callable[[_Flow], bool]) -> None:
+def _delete_unanswered(version: int, is_stale: Callable[[_Flow], bool]) -> None:
+    """Deletes the stale ones among the flows that have neither replies nor source NAT."""
     mask = _IPS_SEEN_REPLY | IPS_SRC_NAT
-    with Connection() as reader, Connection() as writer:
-        for entry in reader.dump(_FLOWS, FAMILIES[version], status=0, status_mask=mask):
-            # Older kernels ignore the filter of the request.
-            if not entry["status"] & mask and is_stale(_decode(entry, version)):
+    with Connection() as reader:
+        entries = reader.dump(_FLOWS, FAMILIES[version], status=0, status_mask=mask)
+        # Older kernels ignore the filter of the request.
+        _delete(version, (entry for entry in entries if not entry["status"] & mask), is_stale)
+
+
+def _delete_involving(
+    version: int, addresses: Collection[Address], is_stale: Callable[[_Flow], bool]
+) -> None:
+    """Deletes the stale ones among the flows of some addresses. `is_stale` may also get other flows."""
+    if not addresses:
+        return
+    # The kernel's own filter would take two passes over the table for each address, and needs Linux 5.8.
+    with Connection() as reader:
+        _delete(version, reader.search(_FLOWS, FAMILIES[version], [it.packed for it in addresses]), is_stale)
+
+
+def _delete(version: int, entries: Iterable[Object], is_stale: Callable[[_Flow], bool]) -> None:
+    with Connection() as writer:
+        for entry in entries:
+            if is_stale(_decode(entry, version)):
                 # The response is not read, because this fails only if the entry has expired.
                 writer.send(
                     _FLOWS.delete(FAMILIES[version], **{key: entry[key] for key in _KEY if key in entry})
@@ -104,7 +153,9 @@ def _delete_flows(version: int, is_stale: Callable[[_Flow], bool]) -> None:
 
 
 def _decode(entry: Object, version: int) -> _Flow:
-    reply = entry["tuple_reply"]
-    destination, source = (ip_address(reply["ip"][f"v{version}_{end}"]) for end in ("src", "dst"))
-    port = Port(_PROTOCOLS.get(reply["proto"]["num"][0], ""), int.from_bytes(reply["proto"]["src_port"]))
-    return _Flow(source, destination, port, bool(entry["status"] & IPS_DST_NAT))
+    original, reply, status = entry["tuple_orig"], entry["tuple_reply"], entry["status"]
+    source, destination = (ip_address(side["ip"][f"v{version}_src"]) for side in (original, reply))
+    ports = original["proto"]
+    port = Port(_PROTOCOLS.get(ports["num"][0], ""), int.from_bytes(ports["dst_port"]))
+    is_connection = port.protocol in {"tcp", "sctp"} and bool(status & _IPS_ASSURED)
+    return _Flow(source, destination, port, bool(status & IPS_DST_NAT), is_connection)

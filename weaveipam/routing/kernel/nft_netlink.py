@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import socket
 import struct
 import threading
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Collection, Generator, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -88,6 +89,11 @@ class Connection(socket.socket):
         self.send(kind.get(family, NLM_F_DUMP, values))
         return self._responses(kind)
 
+    def search(self, kind: Kind, family: int, needles: Collection[bytes]) -> Iterator[Object]:
+        """As `dump`, but quickly skips the objects whose encoding contains none of the `needles`."""
+        self.send(kind.get(family, NLM_F_DUMP, {}))
+        return self._responses(kind, re.compile(b"|".join(map(re.escape, needles))))
+
     def commit(self, changes: Iterable[bytes], *, is_trial: bool = False) -> None:
         """Applies changes to nftables atomically. In a trial, the kernel only checks them."""
         marker = _NFGENMSG.pack(0, 0, _SUBSYS_NFTABLES)
@@ -106,7 +112,7 @@ class Connection(socket.socket):
         with Connection._commits_lock:
             return int(self.get(_GENERATIONS, 0)["id"]) - Connection._commits
 
-    def _responses(self, kind: Kind) -> Iterator[Object]:
+    def _responses(self, kind: Kind, wanted: re.Pattern[bytes] | None = None) -> Iterator[Object]:
         while True:
             for message_type, flags, _, _, payload in split_messages(self.recv(_RECEIVE_BYTES_MAX)):
                 # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
@@ -116,7 +122,8 @@ class Connection(socket.socket):
                     if error := parse_error(payload):
                         raise error
                     return
-                yield Object(kind.schema, payload[_NFGENMSG.size :])
+                if wanted is None or wanted.search(payload):
+                    yield Object(kind.schema, payload[_NFGENMSG.size :])
 
 
 def generation() -> int | None:

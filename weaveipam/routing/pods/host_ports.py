@@ -1,15 +1,16 @@
 """
-Restores the host ports of running pods after a firewall reload has deleted their rules.
+Makes the host port rules match the running pods, for example after a firewall reload.
 
-`weaveipam-veth` keeps a note for each pod with host ports (see `cni/native/hostports.c`). This module cannot
-pass the notes to `portmap` again, because `portmap` writes to `/proc/sys`, which is read-only in a container.
+`weaveipam-veth` keeps a note for each pod with host ports (see `cni/native/hostports.c`). This module
+restores missing rules from the notes. It cannot pass them to `portmap` again, because `portmap` writes to
+`/proc/sys`, which is read-only in a container.
 
-The pod's DEL normally removes the restored rules, but not if `portmap` uses another firewall backend. So each
-restored chain gets a marker file beside the notes, and this module removes the chain once its pod is gone.
+Before that, `stale_host_ports` deletes the rules of pods that are gone.
 """
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import json
 import os
@@ -17,11 +18,12 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from ipaddress import ip_interface
 from pathlib import Path
+from socket import if_indextoname
 
+from weaveipam.core.protocol.keys import CniContainer
 from weaveipam.core.protocol.reports import Report
 from weaveipam.routing.firewall.stale_flows import reset_flows_to_ports
 from weaveipam.routing.kernel.iptables import (
-    PROGRAMS,
     Iptables,
     IptablesError,
     in_use,
@@ -32,7 +34,8 @@ from weaveipam.routing.kernel.netlink import FAMILIES, Netlink
 from weaveipam.routing.kernel.nft_netlink import Connection
 from weaveipam.routing.kernel.nftables_rules import NftTable
 from weaveipam.routing.pods.pod_links import LinkPart, read_parts
-from weaveipam.routing.pods.portmap_rules import DISPATCH, HOOKS, POD_CHAINS, PodPorts, pod_ports
+from weaveipam.routing.pods.portmap_rules import DISPATCH, HOOKS, PodPorts, pod_ports
+from weaveipam.routing.pods.stale_host_ports import StaleHostPorts
 from weaveipam.system.log import PlainLog
 
 _NFTABLES_TABLE = "cni_hostport"
@@ -45,23 +48,30 @@ class HostPorts:
     def __init__(self, socket: str, log: PlainLog) -> None:
         self._directory = Path(socket).parent
         self._log = log
+        self._stale = StaleHostPorts(socket, log)
         self._intact: tuple[list[tuple[Path, PodPorts]], int | None] | None = None
         """The pods and the generation of the rules when nothing was last found missing."""
 
     def reconcile(self) -> None:
-        """Restores missing rules, and removes the restored rules of pods that are gone."""
+        """Deletes the rules of pods that are gone, and restores missing rules."""
         folder = f"*.ports-{Path('/proc/thread-self/ns/net').stat().st_ino}"
+        self._stale.read_chains()
+        notes = sorted(self._directory.glob(f"{folder}/*:*"))
+        problems = []
         try:
-            pods = [*_connected_pods(sorted(self._directory.glob(f"{folder}/*:*")))]
-            for marker in self._directory.glob(f"{folder}/{POD_CHAINS}*"):
-                if all(pod.chain != marker.name for _, pod in pods):
-                    _remove_chain(marker.name)
-                    marker.unlink()
+            self._stale.delete_stale(dict(_noted_containers(notes)))
+        except (OSError, IptablesError) as error:
+            problems.append(f"cannot delete the host ports of a pod that is gone: {error}")
+        try:
+            pods = [*_connected_pods(notes)]
             errors = self._restore_missing(pods) if pods else []
         except (OSError, IptablesError) as error:
             errors = [str(error)]
-        why = f"cannot restore host ports: {'; '.join(errors)}. Recreate the pods that have host ports"
-        self._log.update("host ports", Report.warning("firewall-incomplete", why=why) if errors else None)
+        if errors:
+            advice = "Recreate the pods that have host ports"
+            problems.append(f"cannot restore host ports: {'; '.join(errors)}. {advice}")
+        report = Report.warning("firewall-incomplete", why="; ".join(problems)) if problems else None
+        self._log.update("host ports", report)
 
     def _restore_missing(self, pods: list[tuple[Path, PodPorts]]) -> list[str]:
         """Returns an error message for each pod whose rules were rejected."""
@@ -87,11 +97,28 @@ class HostPorts:
         with suppress(FileNotFoundError, BlockingIOError), note.open() as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if os.fstat(file.fileno()).st_nlink and not _is_open(pod, _active_rules(version)):
-                note.with_name(pod.chain).touch()
                 _install(iptables, pod)
                 self._log(Report.info("host-ports-restored", address=str(pod.address)))
         with suppress(OSError):  # `Firewall` reports a kernel that cannot do this
             reset_flows_to_ports(version, pod.ports)
+
+
+def _noted_containers(notes: Collection[Path]) -> Iterator[tuple[CniContainer, bool]]:
+    """Yields the container of each readable note, and whether its interface on the host still exists."""
+    for path in notes:
+        network, _, container = path.name.partition(":")
+        with suppress(FileNotFoundError, KeyError, TypeError, ValueError):
+            yield CniContainer(network, container), _has_device(json.loads(path.read_bytes())["index"])
+
+
+def _has_device(index: int) -> bool:
+    try:
+        if_indextoname(index)
+    except OSError as error:
+        if error.errno not in {errno.ENXIO, errno.ENODEV}:
+            raise
+        return False
+    return True
 
 
 def _connected_pods(notes: Collection[Path]) -> Iterator[tuple[Path, PodPorts]]:
@@ -142,13 +169,3 @@ def _install(iptables: Iptables, pod: PodPorts) -> None:
     for chain, arguments, position in pod.rules:
         if not succeeds("-C", chain, *arguments) and not succeeds(position, chain, *arguments):
             raise IptablesError(f"iptables rejects the rule {' '.join(arguments)} for {pod.address}")
-
-
-def _remove_chain(chain: str) -> None:
-    for iptables in in_use():
-        for version in PROGRAMS:
-            if _list(iptables, version, chain):
-                rules = _list(iptables, version, DISPATCH).splitlines()
-                jumps = [rule.replace("-A", "-D", 1) for rule in rules if rule.endswith(chain)]
-                lines = ["*nat", *jumps, f"-F {chain}", f"-X {chain}", "COMMIT", ""]
-                iptables.restore(version, "\n".join(lines))

@@ -15,7 +15,7 @@ from __future__ import annotations
 import errno
 import json
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
@@ -24,7 +24,7 @@ from weaveipam.core.protocol.reports import Report
 from weaveipam.core.protocol.wording import listed
 from weaveipam.routing.kernel.netlink import Netlink
 from weaveipam.routing.kernel.routes import Route
-from weaveipam.routing.model import Prefix
+from weaveipam.routing.model import Address, Prefix
 from weaveipam.routing.pods.forwarding import enable_proxy_arp
 from weaveipam.routing.pods.pod_links import LinkPart, pod_device, read_parts, routes_of
 from weaveipam.system.log import PlainLog
@@ -44,8 +44,16 @@ REPORT_DELAY_S = 2.0
 class PodRoutes:
     """The routes and gateway addresses of this host's pods. All times are seconds on the monotonic clock."""
 
-    def __init__(self, socket: str, log: PlainLog) -> None:
-        """Takes the path of the daemon's socket, next to which the observed parts are saved."""
+    def __init__(self, socket: str, log: PlainLog, on_departure: Callable[[set[Address]], object]) -> None:
+        """
+        Starts without reading the kernel.
+
+        Args:
+            socket: The path of the daemon's socket, next to which the observed parts are saved.
+            log: Receives the repairs.
+            on_departure: Called with the addresses of pods that have ended, even while this process was down.
+        """
+        self._on_departure = on_departure
         self.due_at = 0.0
         """When `reconcile` is next due, or infinity while nothing has changed."""
         self._path = Path(socket).with_name(NAME)
@@ -55,6 +63,8 @@ class PodRoutes:
         """The routes from kernel notifications since the last `reconcile`."""
         self._observed: dict[LinkPart, str] | None = None
         """The observed parts, each with the name of its device. None until the file has been read."""
+        self._departed: set[LinkPart] = set()
+        """The routes of the pods that were last reported, whose notifications may still arrive."""
         self._repaired_at = self._recurred_at = -math.inf
         self._problems: Mapping[str, float] = {}
         """When each current problem with a pod's route began, keyed by its message."""
@@ -82,6 +92,7 @@ class PodRoutes:
         try:
             present = read_parts(netlink)
             self._observed = self._merge_parts(before, [*self._notified_routes, *present])
+            self._report_departures(before, {*self._observed, *present})
             self._notified_routes, self.due_at = [], math.inf
             if self._observed != before:
                 _store(self._path, self._observed)
@@ -110,17 +121,24 @@ class PodRoutes:
             reports.append(Report.warning("pod-routes-deleted", why=why))
         return reports
 
+    def _report_departures(self, before: Collection[LinkPart], remaining: Collection[LinkPart]) -> None:
+        # A short-lived pod is known only from its notifications.
+        seen = {*before, *filter(self._is_in_pool, self._notified_routes)}
+        departed = {part for part in seen if part.is_route and part not in remaining}
+        if unreported := departed - self._departed:
+            self._departed = departed
+            self._on_departure({part.address for part in unreported})
+
+    def _is_in_pool(self, part: LinkPart) -> bool:
+        return any(part.address in prefix for prefix in self._prefixes)
+
     def _merge_parts(self, before: Mapping[LinkPart, str], parts: Sequence[LinkPart]) -> dict[LinkPart, str]:
         """
         Merges `parts` into `before`, and returns those whose device still exists, with the device's name.
 
         If there are several routes to one address, the last one determines which pod has the address.
         """
-        ours = [
-            part
-            for part in parts
-            if part in before or any(part.address in prefix for prefix in self._prefixes)
-        ]
+        ours = [part for part in parts if part in before or self._is_in_pool(part)]
         names = {device: pod_device(device) for device in {part.device for part in (*before, *ours)}}
         # The kernel can reuse an index. If the device's name has changed, it belongs to another pod.
         kept = [part for part, name in before.items() if names[part.device] == name]

@@ -188,6 +188,15 @@ def test_invalid_commands_are_refused(place: Path, words: tuple[str, ...], statu
     assert before == run(place, "pools")[1]
 
 
+def test_an_overlap_with_a_derived_pool_names_its_namespace(place: Path) -> None:
+    """A command cannot take addresses from the pool of a NAD, so the error says whose it is and what can."""
+    derived = ("--range", "10.70.0.0/24", "--manual", "--label", "weaveipam.io/nad-namespace=web")
+    assert 0 == run(place, "pool", "create", "nad.web.lan", *derived)[0]
+    said = run(place, "pool", "create", "r", "--range", "10.70.0.0/26")[2]
+    assert 0 == run(place, "pool", "delete", "nad.web.lan")[0]
+    assert "nad.web.lan follows the NetworkAttachmentDefinitions of namespace web. A WeavePool" in said
+
+
 def test_nested_pools(place: Path) -> None:
     """The inner pool shows the outer one, and must be deleted first."""
     top = ("--range", "10.60.0.0/24", "--kind", "aggregate")

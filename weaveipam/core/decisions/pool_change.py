@@ -23,7 +23,15 @@ from weaveipam.core.protocol.name_pools import is_automatic
 from weaveipam.core.protocol.nesting import Prefix
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.pools import Change, ChangeNetwork, ChangePool
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Pool, RingId, is_identical
+from weaveipam.core.protocol.values import (
+    DEFAULT_NETWORK,
+    MANAGED_BY_LABEL,
+    NAD_NAMESPACE_LABEL,
+    NAMES,
+    Pool,
+    RingId,
+    is_identical,
+)
 from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.state.extent import added_ranges, removed_ranges
 from weaveipam.core.state.families import with_keeps_families
@@ -86,7 +94,7 @@ def _count_pools_and_ranges(pools: Iterable[Pool]) -> tuple[int, int]:
     return len(sizes), sum(sizes)
 
 
-def _describe_overlaps(pools: Iterable[Pool]) -> list[str]:
+def _describe_overlaps(pools: Collection[Pool]) -> list[str]:
     """
     Returns a message for each pair of pools that overlap illegally, up to `OVERLAPS_MAX`.
 
@@ -103,6 +111,7 @@ def _describe_overlaps(pools: Iterable[Pool]) -> list[str]:
         for pool in pools
         for addresses in pool.ranges
     )
+    origins = {pool.name: origin for pool in pools if pool.labels and (origin := _describe_origin(pool))}
     messages: dict[tuple[str, str], str] = {}
     for index, (ring, start, stop, name, kind) in enumerate(ranges):
         for after in range(index + 1, len(ranges)):
@@ -115,11 +124,25 @@ def _describe_overlaps(pools: Iterable[Pool]) -> list[str]:
             other = format_range(ring.family, Range(other_start, other_stop))
             messages[name, other_name] = (
                 f"pools {name} ({addresses}) and {other_name} ({other}) overlap in network {ring.network}. "
-                "Change one of the ranges"
+                f"Change one of the ranges{''.join(origins.get(it, '') for it in (name, other_name))}"
             )
             if len(messages) == OVERLAPS_MAX:
                 return list(messages.values())
     return list(messages.values())
+
+
+def _describe_origin(pool: Pool) -> str:
+    """Returns the sentences to append to an overlap with a pool that follows tenants' objects, or ""."""
+    if pool.is_derived:
+        objects = f"the NetworkAttachmentDefinitions of namespace {pool.label(NAD_NAMESPACE_LABEL)}"
+    elif pool.label(MANAGED_BY_LABEL) == "claims":
+        objects = "the machine pools of Cluster API and Metal3"
+    else:
+        return ""
+    return (
+        f". Pool {pool.name} follows {objects}. A WeavePool takes its unused addresses, or says which object "
+        "needs them"
+    )
 
 
 def _nesting_problems(pools: Collection[Pool]) -> list[str]:

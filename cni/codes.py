@@ -28,6 +28,7 @@ from enum import Enum, IntEnum, auto
 from typing import TypeVar
 
 from weaveipam.core.protocol.findings import Reference
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Reason, Refusal, Response
 from weaveipam.errors import WeaveipamError
 
@@ -77,6 +78,7 @@ class CniError(WeaveipamError):
         findings: tuple[Reference, ...] = (),
         *,
         blame: Blame = Blame.UNKNOWN,
+        cause: Cause | None = None,
     ) -> None:
         super().__init__(message)
         self.code = code
@@ -87,6 +89,8 @@ class CniError(WeaveipamError):
         self.findings = findings
         """The findings that would explain the error."""
         self.blame = blame
+        self.cause = cause
+        """The cause of the allocator's refusal, if the error comes directly from one."""
 
     def blame_for_manifest_request(self) -> Blame:
         """Returns who has caused this error, given that the pod's manifest has chosen what to request."""
@@ -137,7 +141,7 @@ def error_for_refusal(refusal: Refusal, *, is_static: bool = False) -> CniError:
     """
     reason = Reason.INVALID if is_static and refusal.reason is Reason.NOT_FOUND else refusal.reason
     code, details = _REFUSALS[reason]
-    return CniError(code, refusal.detail, details, refusal.findings)
+    return CniError(code, refusal.detail, details, refusal.findings, cause=refusal.cause)
 
 
 def expect(kind: type[_R], response: Response, *, is_static: bool = False) -> _R:

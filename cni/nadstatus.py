@@ -18,11 +18,12 @@ from cni.codes import Blame, CniError, Code
 from cni.nad import summarize_ipam
 from ring.address import Family, Range, format_range, subtract, union
 from weaveipam.core.protocol.findings import OBJECT_UNSERVED, Reference
-from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool
+from weaveipam.core.protocol.refusals import Cause
+from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAD_NAMESPACE_LABEL, Pool
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import WeaveipamError
 from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError
-from weaveipam.kube.nad_problems import NAME, NadProblem, NadProblems, decode_problems
+from weaveipam.kube.nad_problems import NAME, POOL_PENDING, NadProblem, NadProblems, decode_problems
 
 TIMEOUT_S = 1.0
 """Seconds to wait for the API server to return the ConfigMap."""
@@ -86,8 +87,11 @@ class NadStatus:
             findings += (Reference(OBJECT_UNSERVED, f"NetworkAttachmentDefinition {problem.nad}"),)
         elif uncovered:
             details = _advise(published, request)
-        # A valid NAD without a pool means that the controller is not doing its job.
-        blame = Blame.CLUSTER if details in {_WAIT_ADVICE, _GENERAL_ADVICE} else error.blame
+        blame = error.blame
+        if details in {_WAIT_ADVICE, _GENERAL_ADVICE} or (problem and problem.reason == POOL_PENDING):
+            blame = Blame.CLUSTER  # the NAD is valid, so it should have a pool
+        elif error.cause is Cause.RANGE_FULL and _is_own_range(request, namespace, pools):
+            blame = Blame.MANIFEST
         return CniError(error.code, message, details, findings, blame=blame)
 
     async def _read(self) -> NadProblems | _Missing:
@@ -120,6 +124,18 @@ def _find_uncovered(request: AddRequest, pools: Sequence[Pool]) -> list[tuple[Fa
         requested = union(part for want in request.wants if want.family is family for part in want.within)
         uncovered += [(family, part) for part in subtract(requested, covered)]
     return uncovered
+
+
+def _is_own_range(request: AddRequest, namespace: str, pools: Sequence[Pool]) -> bool:
+    """Returns whether only pools that were derived from the NADs of a namespace can serve a request."""
+    serving = [
+        pool
+        for pool in pools
+        for part in pool.ranges
+        for want in request.wants
+        if want.family is part.family and any(map(part.range.meet, want.within)) and not pool.holds_services
+    ]
+    return all(pool.is_derived and pool.label(NAD_NAMESPACE_LABEL) == namespace for pool in serving)
 
 
 def _find_problem(

@@ -10,10 +10,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from cni.add_request import read_request
-from cni.codes import CniError, Code
+from cni.codes import Blame, CniError, Code
 from cni.environ import parse_environment
 from cni.framing import Call
 from cni.whereabouts import apply_defaults
+from weaveipam.core.protocol.refusals import Cause
 from weaveipam.daemon.check.refusals import RefusalTracker, Rejection, describe_target
 
 
@@ -25,11 +26,19 @@ def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> 
     if error is None:
         refusals.note_success(client, target)
         return
-    reason = "not-ready" if error.code is Code.TRY_LATER else error.code.name.lower().replace("_", "-")
     sentences = (error.message.rstrip("."), error.details[:1].upper() + error.details[1:])
     refusals.note_rejection(
-        Rejection(client, target, reason, ". ".join(filter(None, sentences)), error.findings)
+        Rejection(client, target, _reason_of(error), ". ".join(filter(None, sentences)), error.findings)
     )
+
+
+def _reason_of(error: CniError) -> str:
+    """Returns the `reason` in the metrics. Only `exhausted` pages, so a tenant's own range has another."""
+    if error.code is Code.TRY_LATER:
+        return "not-ready"
+    if error.code is Code.EXHAUSTED and error.blame is Blame.MANIFEST:
+        return Cause.RANGE_FULL.value
+    return error.code.name.lower().replace("_", "-")
 
 
 def _identify(call: Call) -> tuple[str, str]:

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from cni.framing import Call
+from cni.outcomes import record_add
 from cni.plugin import Plugin
 from cni.sandboxes import Sandboxes
 from cni.vanished_pods import VanishedPodDetector
@@ -21,6 +23,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations
 from weaveipam.core.protocol.requests.conflicts import ReportPodMismatches
 from weaveipam.core.protocol.requests.pools import ChangeNetwork, ChangePool
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL, NAD_NAMESPACE_LABEL
+from weaveipam.daemon.check.refusals import RefusalTracker
 
 RANGE = "192.168.2.0/29"
 
@@ -180,6 +183,47 @@ async def test_a_range_can_span_pools(node: Host, rest: str, settings: Any, expe
 
     given = [int(it["ips"][0]["address"][7:-3]) for it in results if "ips" in it]
     assert ({1, 2}, expected) == (set(given[:2]), set(given))
+
+
+@pytest.mark.parametrize(
+    ("namespace", "is_peer_down", "reason"),
+    [
+        ("default", False, "range-full"),
+        ("default", True, "exhausted"),
+        ("platform", False, "exhausted"),
+        ("", False, "exhausted"),
+    ],
+)
+async def test_only_the_full_range_of_an_own_nad_pages_nobody(
+    make_call: Callable[..., Call],
+    conf: Callable[..., bytes],
+    namespace: str,
+    reason: str,
+    *,
+    is_peer_down: bool,
+) -> None:
+    """A shared NAD, an administrator's pool and a node that is down are no tenant's mistake."""
+    labels = {NAD_NAMESPACE_LABEL: namespace} if namespace else {}
+    pool = parse_pool({"name": "nad", "ranges": RANGE, "gateway": "none", "manual": True, "labels": labels})
+    cluster = Cluster()
+    cluster.form("abc", pool)
+    cluster.run(2)
+    if is_peer_down:
+        cluster.crash("c")
+        cluster.run(60)
+    plugin = Plugin(Host(cluster, make_call, conf).ask)
+    stdin = conf("1.1.0", {"type": "weaveipam", "range": RANGE})
+    refusals = RefusalTracker(count(step=15).__next__)
+
+    for index in range(9):
+        args = "IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=web"
+        call = make_call("ADD", stdin, f"c{index}", CNI_IFNAME="net1", CNI_ARGS=args)
+        reply = await plugin.handle(call)
+        record_add(refusals, call, reply.error)
+
+    error = json.loads(reply.stdout)
+    assert (100, [reason]) == (error["code"], list(refusals.counts()))
+    assert error["msg"].startswith("pod request rejected: ") is (reason == "range-full")
 
 
 async def test_a_configuration_can_list_a_pool_for_each_rack(node: Host) -> None:

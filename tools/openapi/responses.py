@@ -19,6 +19,7 @@ CAUSES = {
     Cause.UNKNOWN_MEMBER: "the daemon does not know the member in `subject`",
     Cause.UNUSABLE_ADDRESS: "`subject` is not allocatable, or is in another pool or another node's block",
     Cause.NODE_LIMIT: "the node has reached the `node_limit` of its pools",
+    Cause.RANGE_FULL: "every address of the requested ranges is in use",
     Cause.HELD: "the pool in `subject` holds the address until a restore has claimed it",
     Cause.SERVICE_POOL: "another client's first request for the Service pool in `subject` has to wait",
 }

@@ -16,6 +16,8 @@ from weaveipam.kube.events import MESSAGE_MAX
 NAME = "weaveipam-secondary-networks"
 SIZE_MAX_BYTES = 256 * 1024
 """The size limit: a quarter of a ConfigMap's maximum, because every daemon may read it every few seconds."""
+POOL_PENDING = "PoolPending"
+"""The reason for a valid NAD whose pool the daemons cannot create yet."""
 
 
 class NadProblem(NamedTuple):

@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests import Request
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, Client
 from weaveipam.kube.events import Event
-from weaveipam.kube.nad_problems import NAME, decode_problems
+from weaveipam.kube.nad_problems import NAME, POOL_PENDING, decode_problems
 
 pytestmark = pytest.mark.slow
 
@@ -135,6 +135,8 @@ async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> No
     assert "db/static: NoPool: create it" in await host.add({}, "192.168.2.11/24")
     assert "db/small: PoolConflict" in await host.add(SMALL)
     assert WAIT in await host.add(red)
+    await site.publisher.publish([("web/lan", block(LAN), Event(POOL_PENDING, "there is no quorum"))])
+    assert ("PoolPending" in await host.add(LAN), host.blame) == (True, Blame.CLUSTER)
 
     caching = Host(NadStatus(site.daemon, cache_s=600))
     before = await caching.add(LAN)

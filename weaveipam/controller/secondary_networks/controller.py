@@ -33,6 +33,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAD_NAMESPACE_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import PODS, Kind, Reader
 from weaveipam.kube.events import REPEAT_S, Event
+from weaveipam.kube.nad_problems import POOL_PENDING
 from weaveipam.kube.objects import get_crd
 from weaveipam.kube.pod_addresses import addresses_of
 from weaveipam.kube.workqueue import Result, RetryError
@@ -46,9 +47,8 @@ RETRY_S = 30.0
 PAUSE_S, PAUSE_FACTOR = 0.5, 2.0
 """The minimum pause between two passes, in seconds and as a multiple of the last pass's duration."""
 
-_PENDING = "PoolPending"
 _IN_USE = "AddressesInUse"
-_RETRIED = frozenset((_PENDING, "PoolRejected", _IN_USE))
+_RETRIED = frozenset((POOL_PENDING, "PoolRejected", _IN_USE))
 """The event reasons of problems that can resolve without any change to a NAD or pool."""
 
 
@@ -154,7 +154,7 @@ class NadReconciler:
             if plan.missing:
                 outcome = pending or await self._add(layout, planner.pool_for(nad), plan.missing)
                 events[nad].append(outcome)
-                if outcome.reason == _PENDING:
+                if outcome.reason == POOL_PENDING:
                     pending = outcome  # every other change would wait for the quorum too
         return events
 
@@ -176,7 +176,7 @@ class NadReconciler:
         except RefusedError as error:
             refusal = refusal_of(error)
             if refusal.reason == NOT_READY_REASON:
-                return Event(_PENDING, f"the range is waiting for its pool: {refusal.message}")
+                return Event(POOL_PENDING, f"the range is waiting for its pool: {refusal.message}")
             return Event("PoolRejected", f"pool {name}: {refusal.message}")
         layout.note_pool(pools.tables[name])
         message = f"added {listed(texts_of(added))} to pool {name} of network {network}"

@@ -45,6 +45,8 @@ class Cause(StrEnum):
     """
     NODE_LIMIT = "node-limit"
     """With `EXHAUSTED`: this node has reached the `node_limit` of its pools. There is no subject."""
+    RANGE_FULL = "range-full"
+    """With `EXHAUSTED`: every address of the requested ranges is in use. There is no subject."""
     HELD = "held"
     """With `NOT_READY`: the address is on hold while a backup is restored. The subject is its pool."""
     SERVICE_POOL = "service-pool"

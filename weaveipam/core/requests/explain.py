@@ -45,7 +45,11 @@ def why_unavailable(
     if query.within and _largest_block(query.matching(local.pools)) >= query.size:
         pools = _covered_pools(local, query)  # a range can be full although its pool is not
     findings = tuple(Reference(POOL_FULL, pool) for pool in pools)
-    return Refusal(Reason.EXHAUSTED, _why_exhausted(local, query, waiting, reachable), findings=findings)
+    obstacle = _why_unreachable(local, query, reachable) or _why_withheld(local, query)
+    cause = Cause.RANGE_FULL if query.ranged and not obstacle else None
+    return Refusal(
+        Reason.EXHAUSTED, _why_exhausted(local, query, waiting, obstacle), cause, findings=findings
+    )
 
 
 def _why_not_exact(
@@ -83,16 +87,14 @@ def _describe_unreachable(owner: Peer, reachable: Collection[Peer]) -> str:
     return f"{owner.name}, which is unreachable"
 
 
-def _why_exhausted(
-    local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
-) -> str:
+def _why_exhausted(local: LocalState, query: AddressQuery, waiting: WaitingClient, why: str) -> str:
+    """Explains a shortage. `why` says why addresses that may be free are out of reach, or is empty."""
     largest = _largest_block(query.matching(local.pools))
     if largest < query.size:
         return (
             f"{_subject(query)} {_verb(query, 'has', 'have')} no block of {query.size} addresses: the "
             f"largest one has {largest}. Request a smaller block, or add a larger pool."
         )
-    why = _why_unreachable(local, query, reachable) or _why_withheld(local, query)
     if query.size == 1:
         if not why:
             return _why_full(local, query)
